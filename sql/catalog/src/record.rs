@@ -158,7 +158,7 @@ struct ExpressionIndexRecord {
     building: bool,
     #[prost(bool, tag = "10")]
     only_pruned: bool,
-    #[prost(message, optional, tag = "45")]
+    #[prost(message, optional, tag = "11")]
     exclusion: Option<ExclusionRecord>,
 }
 

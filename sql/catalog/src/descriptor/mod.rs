@@ -235,7 +235,7 @@ pub enum IndexEntryKind {
     SpatialTerms = 3,
     /// An inverted index whose terms depend on each key's operator class. Besides those of `SpatialTerms`, it has terms
     /// for ranges ([`pg::extents`]), for trigram similarity and for scalars ([`pg::eval::class_terms`]).
-    ClassTerms = 45,
+    ClassTerms = 4,
     /// A vector index: one entry for each row, with its vector, from which the stores build graphs for
     /// nearest-neighbour searches.
     Vectors = 50,

@@ -8,7 +8,7 @@ use catalog::{
     table_locks::Mode,
 };
 use table::{
-    constraint::{ConstraintEnforcer, ConstraintState, Step},
+    constraint::{ConstraintEnforcer, ConstraintState, Event, Step},
     reader::Reader,
     write::{ConflictCheck, PendingKeys, Target},
 };
@@ -146,6 +146,27 @@ impl Execution<'_> {
         self.wait(session.verify(pending, at_commit))
     }
 
+    /// Checks the rows written since the last call against the exclusion constraints that are not deferrable. Fails
+    /// with 23P01 for a conflict.
+    pub fn check_immediate_exclusions(&mut self) -> SqlResult<()> {
+        while let Some(queue) = &mut self.state.writes.queue
+            && let Some(events) = queue.events.next_exclusions()?
+        {
+            self.check_exclusions(events)?;
+        }
+        Ok(())
+    }
+
+    fn check_exclusions(&mut self, events: Vec<Event>) -> SqlResult<()> {
+        let (session, settings) = (self.write_session()?, self.backend.settings());
+        let checked = self.backend.wait(session.integrity().check_exclusions(events, &settings, self.runtime))?;
+        // A duplicate key whose check was left to the commit takes precedence over this error.
+        if checked.as_ref().is_err_and(|error| error.sqlstate == SqlState::EXCLUSION_VIOLATION) {
+            self.verify_keys(false)?;
+        }
+        checked
+    }
+
     /// Runs the queued constraint checks, foreign key actions and AFTER triggers, including any that they queue in
     /// turn.
     pub fn fire_events(&mut self) -> SqlResult<()> {
@@ -162,13 +183,7 @@ impl Execution<'_> {
                 Ok(Some(Step::LockTables(tables))) => _ = self.lock_tables(&tables)?,
                 Ok(Some(Step::Trigger(event))) => queue.fire(event, runtime)?,
                 Ok(Some(Step::Action(statement))) => backend.run_action(statement, &mut self.state.writes.queue)?,
-                Ok(Some(Step::Exclusions(events))) => {
-                    let checked = backend.wait(session.integrity().check_exclusions(events, &settings, runtime))?;
-                    if checked.as_ref().is_err_and(|error| error.sqlstate == SqlState::EXCLUSION_VIOLATION) {
-                        self.verify_keys(false)?;
-                    }
-                    checked?
-                }
+                Ok(Some(Step::Exclusions(events))) => self.check_exclusions(events)?,
                 // A duplicate key whose check was left to the commit takes precedence over this error.
                 Err(error) if error.sqlstate == SqlState::FOREIGN_KEY_VIOLATION => {
                     return self.verify_keys(false).and(Err(error));

@@ -208,6 +208,13 @@ pub fn overlapping([start, end]: Extent) -> impl Iterator<Item = [Vec<u8>; 2]> {
     (0..=LONGEST).map(of_class).chain([unbounded])
 }
 
+/// Returns whether `term` is the only one in a run of [`overlapping`]. That holds if the run is that of the extents of
+/// a single ordinal, and has only the ordinal of `term`.
+pub fn is_only_term([first, last]: [&[u8]; 2], term: &[u8]) -> bool {
+    let class_and_start = &term[..term.len().min(1 + size_of::<u64>())];
+    term.first() == Some(&0) && first.starts_with(class_and_start) && last.starts_with(class_and_start)
+}
+
 /// Returns the terms under which an index stores a range or multirange. NULL has none.
 pub fn terms(range: u32, value: &Value) -> BTreeSet<Vec<u8>> {
     match of(range, value) {

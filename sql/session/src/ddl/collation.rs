@@ -204,7 +204,7 @@ impl Collations<'_> {
                     continue;
                 }
                 check_class(clauses.class.as_ref().map(|class| class.name.as_str()))?;
-                if !matches!(index.entries, IndexEntryKind::None | IndexEntryKind::Values) {
+                if !matches!(index.entries, IndexEntryKind::None | IndexEntryKind::Values | IndexEntryKind::ClassTerms) {
                     return Err(SqlError::unsupported("such an index on a key with a nondeterministic collation"));
                 }
                 index.unique.then(|| check_unique(key.gives())).transpose()?;

@@ -186,14 +186,16 @@ pub enum TermKind {
 impl TermKind {
     /// Returns the kind of terms for each key of an index.
     fn of_keys(index: &ExpressionIndex, keys: &[Expression]) -> Vec<Option<Self>> {
-        let types = keys.iter().map(|key| key.gives().pg_type.oid());
         if index.entries != IndexEntryKind::ClassTerms {
-            return types.map(|of| TermKind::of(index.entries, of)).collect();
+            return keys.iter().map(|key| TermKind::of(index.entries, key.gives().pg_type.oid())).collect();
         }
-        let kind = |(of, clauses): (u32, catalog::expression::KeyClauses)| {
+        let kind = |(key, clauses): (&Expression, catalog::expression::KeyClauses)| {
+            let of = key.gives().pg_type.oid();
             let has_trigrams = clauses.class.is_some_and(|class| pg::terms::is_trigram_class(&class.name));
             let scalar = pg::eval::class_terms::has_scalar(of).then_some(TermKind::Scalar);
             match of {
+                // Terms are made of bytes, which differ between texts that such a collation takes for equal.
+                _ if key.collator().is_some_and(|collator| !collator.is_deterministic()) => None,
                 pg::oid::TEXT | pg::oid::VARCHAR if has_trigrams => Some(TermKind::Trigrams),
                 pg::oid::TEXT | pg::oid::VARCHAR => scalar,
                 _ if index.method() == "hash" => scalar,
@@ -201,7 +203,7 @@ impl TermKind {
                 _ => TermKind::of(IndexEntryKind::SpatialTerms, of).or(scalar),
             }
         };
-        types.zip(index.clauses().keys).map(kind).collect()
+        keys.iter().zip(index.clauses().keys).map(kind).collect()
     }
 
     fn of(entries: IndexEntryKind, type_oid: u32) -> Option<Self> {

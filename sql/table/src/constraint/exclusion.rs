@@ -38,8 +38,8 @@ use crate::{
 const ROWS_AT_ONCE: usize = 256;
 /// Maximum number of key ranges in one request of a search.
 const SPANS_AT_ONCE: usize = 512;
-/// Maximum number of entries that one request reads from each key range. Their rows may all be fetched.
-const ENTRIES_PER_SPAN: usize = 32;
+/// Maximum number of entries that one request reads from all its key ranges. Their rows may all be fetched.
+const ENTRIES_AT_ONCE: usize = 8192;
 /// A transaction that has written more keys than this tries to lock whole groups, which takes one lock for each.
 const ESCALATION_WRITES: usize = 1000;
 /// How often a writer gives up its guard keys in order to wait for one. After that it keeps them while it waits, so
@@ -98,7 +98,8 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
         }
         while !open.is_empty() {
             let (asked, spans): (Vec<usize>, Vec<KeyRange>) = open.drain(..open.len().min(SPANS_AT_ONCE)).unzip();
-            let pages = txn.scan_spans(&spans, SpanOptions { limit: ENTRIES_PER_SPAN, reverse: false }).await?;
+            let options = SpanOptions { limit: ENTRIES_AT_ONCE / spans.len(), reverse: false };
+            let pages = txn.scan_spans(&spans, options).await?;
             let (mut finders, mut row_keys) = (Vec::new(), Vec::new());
             for (at, page) in asked.into_iter().zip(pages) {
                 for (entry, value) in page.rows.iter() {
@@ -300,7 +301,7 @@ impl ConstraintEnforcer<'_> {
             whole.extend(roots.into_iter().zip(rows).filter(|(_, row)| !row.skipped).map(|(root, _)| root));
             groups.retain(|root, _| whole.binary_search(root).is_err());
         }
-        let GuardKeys { mut exclusive, mut shared } = GuardKeys::new(groups);
+        let GuardKeys { mut exclusive, mut shared } = GuardKeys::new(&groups);
         exclusive.retain(|key| !txn.holds_row(key, RowLockMode::Update));
         shared.retain(|key| !txn.holds_row(key, RowLockMode::Share));
         let place = txn.lock_place();

@@ -126,8 +126,9 @@ impl EventQueue {
             && self.exclusions.is_none()
     }
 
-    /// Takes the next batch of the events that run before all others.
-    fn next_exclusions(&mut self) -> SqlResult<Option<Vec<Event>>> {
+    /// Takes the next batch of events of exclusion constraints that are not deferrable, for
+    /// [`ConstraintEnforcer::check_exclusions`]. They may run before the statement ends.
+    pub fn next_exclusions(&mut self) -> SqlResult<Option<Vec<Event>>> {
         let Some((records, position)) = &mut self.exclusions else { return Ok(None) };
         let mut batch = Vec::new();
         while batch.len() < BATCH_EVENTS

@@ -2,8 +2,8 @@
 //!
 //! Rows are written one by one into the transaction's buffer, in PostgreSQL's order of steps ([`row`]), so a function
 //! always sees the earlier rows. Only requests to the stores are batched: old rows are locked ahead ([`lock`]), and new
-//! unique keys are checked afterwards. On an error the pending checks run first, so that the earliest row's error is
-//! reported.
+//! unique keys and exclusion constraints are checked afterwards. On an error the pending checks run first, so that the
+//! earliest row's error is reported.
 
 mod clause;
 mod load;
@@ -152,6 +152,9 @@ impl ModifyTableCall<'_, '_> {
                 _ => self.write_unmatched()?,
             };
             self.execution.state.writes.row_count += u64::from(is_written && is_root);
+            if self.node.effects.is_observed && self.state.row_number <= UNBATCHED_ROWS {
+                self.execution.check_immediate_exclusions()?;
+            }
             let is_full = self.execution.state.writes.pending.values().any(|(_, keys)| keys.is_full());
             if is_full {
                 self.finish_updates()?;
@@ -176,6 +179,10 @@ impl ModifyTableCall<'_, '_> {
             && !writes.pending.keys().any(|storage_id| self.session.reader.is_unpublished(*storage_id));
         if !self.state.is_optimistic && !is_carried {
             self.verify_keys(false)?;
+        }
+        // A part of the statement that runs later must not be able to remove a conflict.
+        if !self.state.is_only_write {
+            self.execution.check_immediate_exclusions()?;
         }
         for (table, counts) in self.state.tables.values() {
             let counts = [Counter::Inserted, Counter::Updated, Counter::Deleted].into_iter().zip(*counts);
@@ -235,6 +242,9 @@ impl ModifyTableCall<'_, '_> {
                     || error.sqlstate != SqlState::UNIQUE_VIOLATION =>
             {
                 earlier
+            }
+            Ok(()) if ![SqlState::UNIQUE_VIOLATION, SqlState::EXCLUSION_VIOLATION].contains(&error.sqlstate) => {
+                self.execution.check_immediate_exclusions().err().unwrap_or(error)
             }
             _ => error,
         }

@@ -2,14 +2,16 @@
 //! their writers lock. Pure logic, without I/O.
 //!
 //! Only rows with equal values in all `WITH =` keys can conflict. They form a *group*, which is identified by a digest
-//! of those values. Within a group, the first key that has extents ([`pg::extents`]) narrows the search.
+//! of those values. Within a group, the first two keys that have extents ([`pg::extents`]) narrow the search: the
+//! *outer* and the *inner* key.
 //!
 //! A btree index finds a group by its ordinary entries. An inverted index has additional entries for the check:
 //!
 //! ```text
-//!   term   group ‖ the term of an extent        one for each extent
-//!          group ‖ digest of a `WITH <>` key    if no key has extents
-//!          group                                otherwise
+//!   term   group ‖ term of an outer extent ‖ term of an inner extent    one for each pair of extents
+//!          group ‖ term of an outer extent                              if only one key has extents
+//!          group ‖ digest of a `WITH <>` key                            if no key has extents
+//!          group                                                        otherwise
 //! ```
 //!
 //! The guard keys of a group form a tree with four children for each node, over the ordinals of extents:
@@ -21,6 +23,9 @@
 //!
 //! A writer locks the nodes that tile its extent exclusively, and shares the nodes that contain the extent's start. Two
 //! extents intersect exactly if one contains the start of the other, so only then do their locks conflict.
+//!
+//! An outer extent of a single ordinal, as in `int4range(room, room, '[]') WITH &&`, acts like an equality. Its writer
+//! only shares that ordinal's node, which is the root of another such tree for the inner extents.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,12 +68,23 @@ enum Comparison {
     },
 }
 
+/// One key of an exclusion constraint.
+#[derive(Debug)]
+struct ComparedKey {
+    comparison: Comparison,
+    of: ColumnType,
+    /// An encoding that gives the same bytes exactly for equal values.
+    encoding: KeyColumn,
+}
+
 /// The compiled operators of an exclusion constraint.
 #[derive(Debug)]
 pub(super) struct Comparisons {
-    keys: Vec<(Comparison, ColumnType)>,
-    /// The position of the key whose extents narrow searches and locks.
-    extent_key: Option<usize>,
+    keys: Vec<ComparedKey>,
+    /// The position of the first key that has extents.
+    outer: Option<usize>,
+    /// The position of the second key that has extents.
+    inner: Option<usize>,
     deferral: Deferral,
 }
 
@@ -78,8 +94,10 @@ pub struct ExclusionKey {
     /// The value of each key.
     pub values: Vec<Datum>,
     group: Vec<u8>,
-    /// The row's extents, or only [`extents::ALL`] if no key has any.
-    extents: Vec<Extent>,
+    /// The extents of the outer key, or only [`extents::ALL`] if there is no such key.
+    outer: Vec<Extent>,
+    /// The extents of the inner key, if there is such a key.
+    inner: Option<Vec<Extent>>,
 }
 
 /// The guard keys that a writer must lock, each list in key order.
@@ -92,28 +110,52 @@ pub struct GuardKeys {
 }
 
 /// Returns a digest that is the same exactly for equal values.
-fn digest<'a>(values: impl Iterator<Item = (&'a Datum, ColumnType)>) -> Vec<u8> {
+fn digest<'a>(values: impl Iterator<Item = (&'a Datum, &'a ComparedKey)>) -> Vec<u8> {
     let mut encoded = BytesMut::new();
-    values.for_each(|(value, of)| key::encode(value, KeyColumn::primary(of.key_type()), &mut encoded));
+    values.for_each(|(value, compared)| key::encode(value, compared.encoding, &mut encoded));
     Sha256::digest(&encoded)[..DIGEST_BYTES].to_vec()
 }
 
-impl Comparisons {
-    pub(super) fn new(exclusion: &Exclusion, keys: &[Expression]) -> SqlResult<Self> {
-        let compile = |(name, key): (&String, &Expression)| {
-            let comparison = match (name.as_str(), Operator::find(name, key.gives().pg_type.oid())) {
-                ("=", _) => Comparison::Equal,
-                ("<>", _) => Comparison::NotEqual,
-                (_, Some(operator)) => Comparison::Other { operator, is_adjacency: name == "-|-" },
-                (_, None) => return Err(SqlError::internal(format!("the exclusion operator {name} is unknown"))),
-            };
-            Ok((comparison, key.gives()))
+impl ComparedKey {
+    fn new(name: &str, key: &Expression) -> SqlResult<Self> {
+        let of = key.gives();
+        let comparison = match (name, Operator::find(name, of.pg_type.oid())) {
+            ("=", _) => Comparison::Equal,
+            ("<>", _) => Comparison::NotEqual,
+            (_, Some(operator)) => Comparison::Other { operator, is_adjacency: name == "-|-" },
+            (_, None) => return Err(SqlError::internal(format!("the exclusion operator {name} is unknown"))),
         };
-        let keys = exclusion.operators.iter().zip(keys).map(compile).collect::<SqlResult<Vec<_>>>()?;
-        let extent_key = keys.iter().position(|(comparison, of)| {
-            matches!(comparison, Comparison::Other { .. }) && extents::has(of.pg_type.oid())
-        });
-        Ok(Comparisons { keys, extent_key, deferral: exclusion.deferral })
+        // Under a deterministic collation, texts are equal only if their bytes are.
+        let collator = key.collator().filter(|collator| !collator.is_deterministic());
+        if collator.is_some() && !of.has_collated_keys() {
+            let what = format!("an exclusion constraint on type {} with a nondeterministic collation", of.sql_name());
+            return Err(SqlError::unsupported(what));
+        }
+        Ok(ComparedKey { comparison, of, encoding: KeyColumn { collator, ..KeyColumn::primary(of.key_type()) } })
+    }
+
+    fn has_extents(&self) -> bool {
+        matches!(self.comparison, Comparison::Other { .. }) && extents::has(self.of.pg_type.oid())
+    }
+
+    /// Returns the extents of a value, such that those of two values intersect if the operator is true for them.
+    fn extents(&self, value: &Datum) -> SqlResult<Vec<Extent>> {
+        let own = extents::of(self.of.pg_type.oid(), &values::value(value, self.of)?);
+        Ok(match self.comparison {
+            Comparison::Other { is_adjacency: true, .. } => extents::borders(&own),
+            _ => own,
+        })
+    }
+}
+
+impl Comparisons {
+    /// Fails with 0A000 for a key whose equality under its collation cannot be computed.
+    pub(super) fn new(exclusion: &Exclusion, keys: &[Expression]) -> SqlResult<Self> {
+        let keys = exclusion.operators.iter().zip(keys).map(|(name, key)| ComparedKey::new(name, key));
+        let keys = keys.collect::<SqlResult<Vec<_>>>()?;
+        let mut with_extents = (0..keys.len()).filter(|at| keys[*at].has_extents());
+        let (outer, inner) = (with_extents.next(), with_extents.next());
+        Ok(Comparisons { keys, outer, inner, deferral: exclusion.deferral })
     }
 
     /// Returns `None` if a row with these values conflicts with no row, because of a NULL or an empty range.
@@ -121,39 +163,63 @@ impl Comparisons {
         if values.iter().any(Datum::is_null) {
             return Ok(None);
         }
-        let equal =
-            values.iter().zip(&self.keys).filter(|(_, (comparison, _))| matches!(comparison, Comparison::Equal));
-        let group = digest(equal.map(|(value, (_, of))| (value, *of)));
-        let extents = match self.extent_key {
-            None => vec![extents::ALL],
-            Some(at) => {
-                let (comparison, of) = self.keys[at];
-                let own = extents::of(of.pg_type.oid(), &values::value(&values[at], of)?);
-                match comparison {
-                    Comparison::Other { is_adjacency: true, .. } => extents::borders(&own),
-                    _ => own,
-                }
-            }
-        };
-        Ok((!extents.is_empty()).then_some(ExclusionKey { values, group, extents }))
+        let group = digest(values.iter().zip(&self.keys).filter(|(_, key)| matches!(key.comparison, Comparison::Equal)));
+        let extents_at = |at: Option<usize>| at.map(|at| self.keys[at].extents(&values[at])).transpose();
+        let (outer, inner) = (extents_at(self.outer)?.unwrap_or_else(|| vec![extents::ALL]), extents_at(self.inner)?);
+        let is_empty = outer.is_empty() || inner.as_ref().is_some_and(Vec::is_empty);
+        Ok((!is_empty).then_some(ExclusionKey { values, group, outer, inner }))
     }
 
     fn digest_at(&self, key: &ExclusionKey, at: usize) -> Vec<u8> {
-        digest([(&key.values[at], self.keys[at].1)].into_iter())
+        digest([(&key.values[at], &self.keys[at])].into_iter())
     }
 
     /// Returns the digest of the first `WITH <>` key, if there is one.
     fn unequal_digest(&self, key: &ExclusionKey) -> Option<Vec<u8>> {
-        let at = self.keys.iter().position(|(comparison, _)| matches!(comparison, Comparison::NotEqual))?;
+        let at = self.keys.iter().position(|key| matches!(key.comparison, Comparison::NotEqual))?;
         Some(self.digest_at(key, at))
     }
 
     /// Returns the terms of a row's entries for the check, without the group.
     fn terms(&self, key: &ExclusionKey) -> BTreeSet<Vec<u8>> {
-        match self.extent_key {
-            Some(_) => key.extents.iter().copied().map(extents::term).collect(),
+        match self.outer {
+            Some(_) => key.extent_terms(),
             None => BTreeSet::from([self.unequal_digest(key).unwrap_or_default()]),
         }
+    }
+}
+
+impl ExclusionKey {
+    fn extent_terms(&self) -> BTreeSet<Vec<u8>> {
+        let outer = self.outer.iter().copied().map(extents::term);
+        let Some(inner) = &self.inner else { return outer.collect() };
+        outer.flat_map(|outer| inner.iter().map(move |own| [&outer[..], &extents::term(*own)[..]].concat())).collect()
+    }
+
+    /// Returns inclusive runs that contain one of the [`Self::extent_terms`] of every key that conflicts with this one.
+    fn overlapping(&self) -> Vec<[Vec<u8>; 2]> {
+        let mut runs = Vec::new();
+        for extent in &self.outer {
+            let own = extents::term(*extent);
+            for [first, last] in extents::overlapping(*extent) {
+                match &self.inner {
+                    Some(inner) if extents::is_only_term([&first[..], &last[..]], &own) => {
+                        let nested = inner.iter().copied().flat_map(extents::overlapping);
+                        runs.extend(nested.map(|run| run.map(|bound| [&own[..], &bound[..]].concat())));
+                    }
+                    // The term of an inner extent may follow `last`, and starts with a smaller byte.
+                    _ => runs.push([first, [&last[..], &[u8::MAX][..]].concat()]),
+                }
+            }
+        }
+        runs
+    }
+
+    /// Returns whether the extents in one of another key's [`Self::extent_terms`] intersect those of this key.
+    fn intersects(&self, term: &[u8]) -> bool {
+        let (outer, inner) = term.split_at(extents::TERM_BYTES.min(term.len()));
+        let meets = |own: &[Extent], term: &[u8]| own.iter().any(|extent| extents::intersects(term, *extent));
+        meets(&self.outer[..], outer) && self.inner.as_deref().is_none_or(|own| meets(own, inner))
     }
 }
 
@@ -201,7 +267,7 @@ impl IndexCodec {
     /// Returns whether all operators of the exclusion constraint are true for the keys of two rows.
     pub fn conflicts(&self, one: &ExclusionKey, other: &ExclusionKey) -> SqlResult<bool> {
         let (_, comparisons) = self.comparisons()?;
-        for (at, (comparison, of)) in comparisons.keys.iter().enumerate() {
+        for (at, ComparedKey { comparison, of, .. }) in comparisons.keys.iter().enumerate() {
             let holds = match comparison {
                 Comparison::Equal => one.group == other.group,
                 Comparison::NotEqual => comparisons.digest_at(one, at) != comparisons.digest_at(other, at),
@@ -225,8 +291,8 @@ impl IndexCodec {
         }
         let start = |term: &[u8]| self.form.key_of(&check_term(key, term));
         let end = |term: &[u8]| start(term).map(|prefix| prefix_end(&prefix));
-        if comparisons.extent_key.is_some() {
-            let runs = key.extents.iter().copied().flat_map(extents::overlapping);
+        if comparisons.outer.is_some() {
+            let runs = key.overlapping().into_iter();
             return runs.map(|[first, last]| Ok(KeyRange::new(start(&first)?, end(&last)?))).collect();
         }
         Ok(match comparisons.unequal_digest(key) {
@@ -240,54 +306,81 @@ impl IndexCodec {
 
     /// Returns false if the key of an entry in the [`IndexCodec::conflict_spans`] shows that its row does not conflict.
     pub fn may_conflict(&self, key: &ExclusionKey, entry: &[u8]) -> SqlResult<bool> {
-        if self.comparisons()?.1.extent_key.is_none() {
+        if self.comparisons()?.1.outer.is_none() {
             return Ok(true);
         }
         let values = self.values(entry)?;
         let [_, Datum::Bytea(term)] = &values[..] else { return Ok(true) };
-        let term = term.get(DIGEST_BYTES..).unwrap_or_default();
-        Ok(key.extents.iter().any(|extent| extents::intersects(term, *extent)))
+        Ok(key.intersects(term.get(DIGEST_BYTES..).unwrap_or_default()))
     }
 
-    /// Returns the extents of these keys by group. A group is given as the root of its guard keys.
+    /// Sorts keys into their groups. A group is given as the root of its guard keys.
     pub fn guard_groups<'k>(
         &self,
         keys: impl Iterator<Item = &'k ExclusionKey>,
-    ) -> SqlResult<BTreeMap<Bytes, Vec<Extent>>> {
-        let (prefix, mut groups) = (self.form.key_of(&[])?, BTreeMap::<Bytes, Vec<Extent>>::new());
+    ) -> SqlResult<BTreeMap<Bytes, Vec<&'k ExclusionKey>>> {
+        let (prefix, mut groups) = (self.form.key_of(&[])?, BTreeMap::<Bytes, Vec<&ExclusionKey>>::new());
         for key in keys {
-            groups.entry(self.guard(&[&prefix[..], &key.group[..]].concat())?).or_default().extend(&key.extents);
+            groups.entry(self.guard(&[&prefix[..], &key.group[..]].concat())?).or_default().push(key);
         }
         Ok(groups)
     }
 }
 
+/// Returns the guard key of the node at `level` that contains `ordinal`, in the tree below `root`.
+fn node(root: &Bytes, level: u32, ordinal: u64) -> Bytes {
+    match level {
+        ROOT_LEVEL => root.clone(),
+        _ => [&root[..], &[level as u8][..], &(ordinal >> (2 * level)).to_be_bytes()[..]].concat().into(),
+    }
+}
+
 impl GuardKeys {
     /// Returns the guard keys for the result of [`IndexCodec::guard_groups`].
-    pub fn new(groups: BTreeMap<Bytes, Vec<Extent>>) -> Self {
-        let (mut exclusive, mut shared) = (BTreeSet::new(), BTreeSet::new());
-        for (root, extents) in groups {
-            let node = |level: u32, ordinal: u128| match level {
-                ROOT_LEVEL => root.clone(),
-                _ => [&root[..], &[level as u8], &((ordinal >> (2 * level)) as u64).to_be_bytes()].concat().into(),
-            };
-            for extent in coalesced(extents) {
-                let (mut start, end) = (u128::from(extent[0]), u128::from(extent[1]) + 1);
-                // Every other writer of the group locks the root, so its exclusive lock needs no others.
-                if extent != extents::ALL {
-                    shared.extend((0..=ROOT_LEVEL).map(|level| node(level, start)));
-                }
-                while start < end {
-                    let level = start.trailing_zeros().min((end - start).ilog2()) / 2;
-                    exclusive.insert(node(level, start));
-                    start += 1u128 << (2 * level);
+    pub fn new(groups: &BTreeMap<Bytes, Vec<&ExclusionKey>>) -> Self {
+        let mut guards = GuardKeys::default();
+        for (root, keys) in groups {
+            let (mut outer, mut inner_by_ordinal) = (Vec::new(), BTreeMap::<u64, Vec<Extent>>::new());
+            for key in keys {
+                for &[start, end] in &key.outer {
+                    match &key.inner {
+                        Some(inner) if start == end => inner_by_ordinal.entry(start).or_default().extend(inner),
+                        _ => outer.push([start, end]),
+                    }
                 }
             }
+            guards.cover(root, outer);
+            for (ordinal, inner) in inner_by_ordinal {
+                guards.share_path(root, ordinal);
+                guards.cover(&node(root, 0, ordinal), inner);
+            }
         }
-        GuardKeys {
-            shared: shared.difference(&exclusive).cloned().collect(),
-            exclusive: exclusive.into_iter().collect(),
+        for keys in [&mut guards.exclusive, &mut guards.shared] {
+            keys.sort_unstable();
+            keys.dedup();
         }
+        guards.shared.retain(|key| guards.exclusive.binary_search(key).is_err());
+        guards
+    }
+
+    /// Adds the locks for these extents in the tree below `root`.
+    fn cover(&mut self, root: &Bytes, all: Vec<Extent>) {
+        for extent in coalesced(all) {
+            // Every other writer in the tree locks the root, so its exclusive lock needs no others.
+            if extent != extents::ALL {
+                self.share_path(root, extent[0]);
+            }
+            let (mut start, end) = (u128::from(extent[0]), u128::from(extent[1]) + 1);
+            while start < end {
+                let level = start.trailing_zeros().min((end - start).ilog2()) / 2;
+                self.exclusive.push(node(root, level, start as u64));
+                start += 1u128 << (2 * level);
+            }
+        }
+    }
+
+    fn share_path(&mut self, root: &Bytes, ordinal: u64) {
+        self.shared.extend((0..=ROOT_LEVEL).map(|level| node(root, level, ordinal)));
     }
 }
 
@@ -312,19 +405,49 @@ mod tests {
 
     fn some_extents() -> impl Strategy<Value = Vec<Extent>> {
         let ordinal = || prop_oneof![0u64..70, u64::MAX - 70..=u64::MAX, any::<u64>()];
-        vec((ordinal(), ordinal()).prop_map(|(one, other)| [one.min(other), one.max(other)]), 1..3)
+        let wide = (ordinal(), ordinal()).prop_map(|(one, other)| [one.min(other), one.max(other)]);
+        vec(prop_oneof![wide, (0u64..3).prop_map(|at| [at, at])], 1..3)
+    }
+
+    fn key(outer: Vec<Extent>, inner: Option<Vec<Extent>>) -> ExclusionKey {
+        ExclusionKey { values: Vec::new(), group: Vec::new(), outer, inner }
+    }
+
+    fn intersect(one: &[Extent], other: &[Extent]) -> bool {
+        one.iter().any(|a| other.iter().any(|b| a[0] <= b[1] && b[0] <= a[1]))
+    }
+
+    fn locks_conflict(keys: [&ExclusionKey; 2]) -> bool {
+        let [one, other] = keys.map(|key| GuardKeys::new(&BTreeMap::from([(Bytes::from_static(b"root"), vec![key])])));
+        let blocks = |holder: &GuardKeys, waiter: &GuardKeys| {
+            holder.exclusive.iter().any(|key| waiter.exclusive.contains(key) || waiter.shared.contains(key))
+        };
+        blocks(&one, &other) || blocks(&other, &one)
+    }
+
+    fn is_found(stored: &ExclusionKey, wanted: &ExclusionKey) -> bool {
+        let runs = wanted.overlapping();
+        let is_scanned = |term: &Vec<u8>| runs.iter().any(|[first, last]| first <= term && term <= last);
+        stored.extent_terms().iter().any(|term| is_scanned(term) && wanted.intersects(term))
     }
 
     proptest! {
         #[test]
-        fn locks_conflict_exactly_for_intersecting_extents(one in some_extents(), other in some_extents()) {
-            let intersect = one.iter().any(|a| other.iter().any(|b| a[0] <= b[1] && b[0] <= a[1]));
-            let [one, other] =
-                [one, other].map(|extents| GuardKeys::new(BTreeMap::from([(Bytes::from_static(b"root"), extents)])));
-            let blocks = |holder: &GuardKeys, waiter: &GuardKeys| {
-                holder.exclusive.iter().any(|key| waiter.exclusive.contains(key) || waiter.shared.contains(key))
-            };
-            prop_assert_eq!(blocks(&one, &other) || blocks(&other, &one), intersect);
+        fn locks_and_searches_meet_exactly_for_intersecting_extents(one in some_extents(), other in some_extents()) {
+            let expected = intersect(&one, &other);
+            let [one, other] = [one, other].map(|outer| key(outer, None));
+            prop_assert_eq!(locks_conflict([&one, &other]), expected);
+            prop_assert_eq!(is_found(&one, &other), expected);
+        }
+
+        #[test]
+        fn inner_extents_separate_single_ordinals(outer in vec(some_extents(), 2), inner in vec(some_extents(), 2)) {
+            let expected = intersect(&outer[0], &outer[1]) && intersect(&inner[0], &inner[1]);
+            let [one, other] = [0, 1].map(|at: usize| key(outer[at].clone(), Some(inner[at].clone())));
+            prop_assert_eq!(is_found(&one, &other), expected);
+            if expected || outer.iter().flatten().all(|[start, end]| start == end) {
+                prop_assert_eq!(locks_conflict([&one, &other]), expected);
+            }
         }
     }
 }
