@@ -21,6 +21,10 @@ use crate::{
 
 /// Separates the database id from the schema name in a stored schema name.
 const SEPARATOR: char = '\0';
+/// The mark of a template database, in [`ObjectDescriptor::others`].
+pub const IS_TEMPLATE: &str = "is_template";
+/// The mark of a database whose advisory locks are its own, in [`ObjectDescriptor::others`].
+pub const OWN_ADVISORY_LOCKS: &str = "own_advisory_locks";
 
 /// A database of the cluster, with the properties that `pg_database` shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,11 +37,14 @@ pub struct Database {
     pub is_template: bool,
     /// Whether clients may connect to the database (`pg_database.datallowconn`).
     pub connects: bool,
+    /// The id of the database to which its sessions' advisory locks belong. It is [`FIRST`] for the built-in databases
+    /// and for those that were created below cluster version 3, whose sessions may run on nodes that know no other.
+    pub advisory_namespace: u32,
 }
 
 /// Returns the built-in databases, which every cluster has.
 fn fixed() -> [Database; 3] {
-    let new = |id, name: &str, is_template, connects| Database { id, name: name.to_owned(), is_template, connects };
+    let new = |id, name: &str, is_template, connects| Database { id, name: name.to_owned(), is_template, connects, advisory_namespace: FIRST };
     [new(FIRST, "postgres", false, true), new(1, "template1", true, true), new(2, "template0", true, false)]
 }
 
@@ -95,11 +102,13 @@ impl CatalogSnapshot {
 
     /// All databases.
     pub fn databases(&self) -> impl Iterator<Item = Database> {
-        let made = self.of_kind(ObjectKind::Database).map(|object| Database {
+        let has = |object: &ObjectDescriptor, mark: &str| object.others.iter().any(|own| own == mark);
+        let made = self.of_kind(ObjectKind::Database).map(move |object| Database {
             id: object.id,
             name: object.name.clone(),
-            is_template: !object.others.is_empty(),
+            is_template: has(object, IS_TEMPLATE),
             connects: true,
+            advisory_namespace: if has(object, OWN_ADVISORY_LOCKS) { object.id } else { FIRST },
         });
         fixed().into_iter().chain(made)
     }

@@ -61,6 +61,8 @@ pub struct SessionAdvisoryLocks {
     catalog: Arc<LeasedCatalog>,
     gateway: u64,
     pid: u32,
+    /// The [`catalog::database::Database::advisory_namespace`] of the session's database.
+    namespace: u32,
     plant: PlantedSlot,
     paired_txns: PairedTxns,
     state: Mutex<State>,
@@ -120,6 +122,7 @@ impl SessionAdvisoryLocks {
         catalog: Arc<LeasedCatalog>,
         gateway: u64,
         pid: u32,
+        namespace: u32,
         plant: PlantedSlot,
     ) -> Arc<Self> {
         Arc::new(SessionAdvisoryLocks {
@@ -127,6 +130,7 @@ impl SessionAdvisoryLocks {
             catalog,
             gateway,
             pid,
+            namespace,
             plant,
             paired_txns: PairedTxns::default(),
             state: Mutex::default(),
@@ -204,7 +208,7 @@ impl SessionAdvisoryLocks {
         let owner = self.ask().await?;
         let _taking = AcquireGuard { advisory: self, name, shared };
         match owner
-            .lock_rows(&[name.queue()], &RowLock { mode, on_locked, absent: true, label: ask.label.clone() })
+            .lock_rows(&[name.queue(self.namespace)], &RowLock { mode, on_locked, absent: true, label: ask.label.clone() })
             .await
         {
             Ok(_) => {}
@@ -295,7 +299,7 @@ impl SessionAdvisoryLocks {
     /// Adds this session to the lock's stored list of holders, after waiting until no live holder conflicts with it.
     /// Returns `false` if it would have to wait and `ask.wait` is false.
     async fn enter(&self, ask: &AdvisoryRequest) -> SqlResult<bool> {
-        let (me, key) = (self.me(ask.shared), ask.name.holders());
+        let (me, key) = (self.me(ask.shared), ask.name.holders(self.namespace));
         let until = self.state.lock().timeout.map(|limit| self.config.clock.now() + limit);
         let mut pause = FIRST_PAUSE;
         loop {
@@ -385,7 +389,7 @@ impl SessionAdvisoryLocks {
         }
         let owner = self.state.lock().owner.clone();
         if let Some(owner) = owner {
-            let queues = |names: Vec<Name>| Vec::from_iter(names.into_iter().map(|name| name.queue()));
+            let queues = |names: Vec<Name>| Vec::from_iter(names.into_iter().map(|name| name.queue(self.namespace)));
             owner.give_up_rows(&queues(free)).await;
             owner.downgrade_rows(&queues(shared), RowLockMode::Share).await;
         }
@@ -403,12 +407,12 @@ impl SessionAdvisoryLocks {
         let (txn, me) = (self.config.client.begin().await?, self.me(true));
         let mut left = Vec::new();
         for name in names {
-            let mut holders = read(&txn, &name.holders()).await?;
+            let mut holders = read(&txn, &name.holders(self.namespace)).await?;
             let before = holders.len();
             holders.retain(|holder| !holder.is(&me));
             if holders.len() < before {
                 holders.extend(shared.contains(name).then_some(me));
-                left.push((name.holders(), holders));
+                left.push((name.holders(self.namespace), holders));
             }
         }
         write(txn, &left).await

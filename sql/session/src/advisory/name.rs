@@ -1,7 +1,13 @@
 //! Names of advisory locks, and the keys derived from them. Pure logic, without I/O.
+//!
+//! ```text
+//!   key   keyspace ‖ table ‖ index ‖ form u8 ‖ value u64 BE ‖ namespace u32 BE       no namespace for `postgres`
+//! ```
+//!
+//! The namespace is [`catalog::database::Database::advisory_namespace`].
 
 use bytes::{BufMut, Bytes, BytesMut};
-use proto::keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_prefix};
+use proto::keyspace::{SQL_KEYSPACE, index_prefix};
 
 /// The id of the system table that stores advisory locks.
 pub const TABLE: u32 = 8;
@@ -31,30 +37,32 @@ impl Name {
         }
     }
 
-    fn key(self, index: u32) -> Bytes {
+    fn key(self, index: u32, namespace: u32) -> Bytes {
         let (class, object, kind) = self.ids();
         let mut key = BytesMut::from(&index_prefix(SQL_KEYSPACE, TABLE, index)[..]);
         key.put_u8(kind as u8);
         key.put_u32(class);
         key.put_u32(object);
+        if namespace != catalog::database::FIRST {
+            key.put_u32(namespace);
+        }
         key.freeze()
     }
 
     /// Returns the key of the record that lists the sessions holding this lock.
-    pub fn holders(self) -> Bytes {
-        self.key(HOLDERS)
+    pub fn holders(self, namespace: u32) -> Bytes {
+        self.key(HOLDERS, namespace)
     }
 
     /// Returns the key whose row lock serves as the lock's wait queue.
-    pub fn queue(self) -> Bytes {
-        self.key(QUEUES)
+    pub fn queue(self, namespace: u32) -> Bytes {
+        self.key(QUEUES, namespace)
     }
 
     /// Decodes the lock name from a key made by [`Name::queue`]. Returns `None` for any other key.
     pub fn of_queue(key: &[u8]) -> Option<Name> {
         let name: &[u8; NAME_LEN] =
-            key.strip_prefix(&index_prefix(SQL_KEYSPACE, TABLE, QUEUES)[..])?.try_into().ok()?;
-        debug_assert_eq!(key.len(), PREFIX_LEN + NAME_LEN);
+            key.strip_prefix(&index_prefix(SQL_KEYSPACE, TABLE, QUEUES)[..])?.first_chunk()?;
         let word = |at: usize| u32::from_be_bytes([name[at], name[at + 1], name[at + 2], name[at + 3]]);
         match name[0] {
             1 => Some(Name::One((u64::from(word(1)) << 32 | u64::from(word(5))) as i64)),
@@ -71,10 +79,12 @@ mod tests {
     #[test]
     fn names_come_back_from_their_keys() {
         for name in [Name::One(-1), Name::One(i64::MIN), Name::One(7), Name::Two(0, 7), Name::Two(-1, i32::MAX)] {
-            assert_eq!(Name::of_queue(&name.queue()), Some(name));
-            assert_eq!(Name::of_queue(&name.holders()), None);
+            assert_eq!(Name::of_queue(&name.queue(0)), Some(name));
+            assert_eq!(Name::of_queue(&name.queue(4711)), Some(name));
+            assert_eq!(Name::of_queue(&name.holders(0)), None);
+            assert_ne!(name.holders(0), name.holders(4711));
         }
-        assert_ne!(Name::One(7).queue(), Name::Two(0, 7).queue());
+        assert_ne!(Name::One(7).queue(0), Name::Two(0, 7).queue(0));
         assert_eq!(Name::One(-1).ids(), (u32::MAX, u32::MAX, 1));
         assert_eq!(Name::of_queue(b""), None);
     }

@@ -84,7 +84,7 @@ fn advisory(rows: &mut SystemTable, lock: &RowLockStatus, locked: Name, owners: 
     let (class, object, kind) = locked.ids();
     rows.push(&[
         ("locktype", text("advisory")),
-        ("database", oid(oids::DATABASE)),
+        ("database", owners.database_of(lock.owner)),
         ("classid", oid(class)),
         ("objid", oid(object)),
         ("objsubid", int2(kind)),
@@ -97,13 +97,13 @@ fn advisory(rows: &mut SystemTable, lock: &RowLockStatus, locked: Name, owners: 
 }
 
 /// Adds a row to `pg_locks` for each mode of a table lock that a session holds or waits for.
-pub(super) fn pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog: &CatalogSnapshot) {
+pub(super) fn pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog: &CatalogSnapshot, owners: &Owners) {
     let relation = if catalog.object(used.table).is_some() { oids::view(used.table) } else { oids::of(used.table) };
     let transaction = if used.transaction == 0 { Datum::Null } else { text(name(used.transaction)) };
     for mode in Modes::from_bits(used.modes as u8).iter() {
         rows.push(&[
             ("locktype", text("relation")),
-            ("database", oid(oids::DATABASE)),
+            ("database", owners.database(used.pid)),
             ("relation", oid(relation)),
             ("virtualtransaction", transaction.clone()),
             ("pid", int4(used.pid as i32)),
@@ -136,6 +136,7 @@ pub(super) fn pg_lock(rows: &mut SystemTable, lock: &RowLockStatus, tables: &[Ta
     let relation = table_at(tables, &lock.key).map_or(Datum::Null, |table| Datum::Oid(oids::of(table.id)));
     rows.push(&[
         ("locktype", text("tuple")),
+        ("database", owners.database_of(lock.owner)),
         ("relation", relation),
         ("virtualtransaction", text(name(lock.owner))),
         ("pid", owners.pid(lock.owner)),

@@ -21,8 +21,13 @@ use proto::{
 
 use super::{View, rows::number};
 
-/// Maps the start timestamp of each open transaction to its session's process id.
-pub(super) struct Owners(BTreeMap<u64, u32>);
+/// The sessions to which locks belong.
+pub(super) struct Owners {
+    /// The process id of each open transaction's session, by the transaction's start timestamp.
+    pids: BTreeMap<u64, u32>,
+    /// The id of each session's database, by process id.
+    databases: BTreeMap<u32, u32>,
+}
 
 impl Owners {
     pub(super) fn of(sessions: &[(StoreId, SessionStatus)]) -> Self {
@@ -31,12 +36,25 @@ impl Owners {
             [session.transaction, session.advisory_owner].map(|owner| (owner, pid))
         };
         let owners = sessions.iter().flat_map(|(_, session)| names(session));
-        Owners(owners.filter(|(owner, _)| *owner != 0).collect())
+        Owners {
+            pids: owners.filter(|(owner, _)| *owner != 0).collect(),
+            databases: sessions.iter().map(|(_, session)| (session.pid, session.database_id)).collect(),
+        }
     }
 
     /// Returns the process id of the session that runs `transaction`; NULL for an internal or just-ended transaction.
     pub(super) fn pid(&self, transaction: u64) -> Datum {
-        self.0.get(&transaction).map_or(Datum::Null, |pid| int4(*pid as i32))
+        self.pids.get(&transaction).map_or(Datum::Null, |pid| int4(*pid as i32))
+    }
+
+    /// Returns the oid of the database of the session with this process id; NULL if that session has just ended.
+    pub(super) fn database(&self, pid: u32) -> Datum {
+        self.databases.get(&pid).map_or(Datum::Null, |id| Datum::Oid(catalog::system::oids::database(*id)))
+    }
+
+    /// Like [`Owners::database`], for the session that runs `transaction`.
+    pub(super) fn database_of(&self, transaction: u64) -> Datum {
+        self.pids.get(&transaction).map_or(Datum::Null, |pid| self.database(*pid))
     }
 }
 

@@ -59,7 +59,7 @@ pub async fn run(
                 path: Vec::new(),
                 tables: Vec::new(),
                 objects: Vec::new(),
-                others: is_template.then(|| "is_template".to_owned()).into_iter().collect(),
+                others: marks(gateway, *is_template).await?,
                 rule_of: None,
                 is_bound: false,
                 extension: None,
@@ -102,6 +102,16 @@ pub async fn run(
             Ok(Vec::new())
         }
     }
+}
+
+/// Returns the marks of a new database.
+async fn marks(gateway: &Gateway, is_template: bool) -> SqlResult<Vec<String>> {
+    let version = gateway.config().pd.cluster_version().await?;
+    let marks = [
+        (catalog::database::IS_TEMPLATE, is_template),
+        (catalog::database::OWN_ADVISORY_LOCKS, version.allows(proto::version::Feature::ExtendedObjects)),
+    ];
+    Ok(marks.into_iter().filter(|(_, is_set)| *is_set).map(|(mark, _)| mark.to_owned()).collect())
 }
 
 /// Sets a database's comment. An empty text removes it.
