@@ -91,6 +91,14 @@ struct SequenceRecord {
     owner_column: u32,
 }
 
+/// The fields of a sequence's record that only the system tables show. They follow those of [`SequenceRecord`] in the
+/// same Protobuf message.
+#[derive(Clone, PartialEq, Message)]
+struct SequenceAnnotationsRecord {
+    #[prost(bool, optional, tag = "16")]
+    unlogged: Option<bool>,
+}
+
 /// The stored form of a table descriptor. Tags 10, 14 and 16 occur in older records and must not be reused.
 #[derive(Clone, PartialEq, Message)]
 struct TableRecord {
@@ -433,7 +441,7 @@ pub fn encode(table: &TableDescriptor) -> Bytes {
 /// Encodes a sequence descriptor for storage.
 pub fn encode_sequence(sequence: &SequenceDescriptor) -> Bytes {
     let options = sequence.options;
-    versioned(&SequenceRecord {
+    let record = versioned(&SequenceRecord {
         id: sequence.id,
         value_id: sequence.value_id,
         schema: sequence.schema.clone(),
@@ -449,7 +457,9 @@ pub fn encode_sequence(sequence: &SequenceDescriptor) -> Bytes {
         first: sequence.first,
         owner_table: sequence.owner.map_or(0, |owner| owner.table),
         owner_column: sequence.owner.map_or(0, |owner| owner.column),
-    })
+    });
+    let annotations = SequenceAnnotationsRecord { unlogged: sequence.unlogged }.encode_to_vec();
+    [&record[..], &annotations[..]].concat().into()
 }
 
 /// Decodes a stored sequence descriptor. Fails with XX001 if the bytes are corrupt or have another format version.
@@ -462,6 +472,7 @@ pub fn decode_sequence(bytes: &[u8]) -> SqlResult<Sequence> {
     Ok(Arc::new(SequenceDescriptor {
         id: record.id,
         value_id: record.value_id,
+        unlogged: record_of::<SequenceAnnotationsRecord>(bytes)?.unlogged,
         schema: record.schema,
         name: record.name,
         version: record.version,
@@ -674,6 +685,7 @@ mod tests {
             options: Options { start: -3, increment: -2, min: i64::MIN, max: -1, cache: 7, cycle: true },
             first: -5,
             owner: Some(Owner { table: 100, column: 1 }),
+            unlogged: Some(true),
             published: true,
         };
         assert_eq!(*decode_sequence(&encode_sequence(&sequence)).unwrap(), sequence);

@@ -46,6 +46,9 @@ pub struct SequenceDescriptor {
     pub first: i64,
     /// The owning column (OWNED BY), with which the sequence is dropped.
     pub owner: Option<Owner>,
+    /// Whether the sequence is shown as UNLOGGED; `None` if it is shown as its owner's table is. Every sequence is
+    /// replicated and durable.
+    pub unlogged: Option<bool>,
     /// Whether the sequence's CREATE has committed, so that other transactions see it. This flag is not stored: it is
     /// true for every descriptor loaded from storage.
     pub published: bool,
@@ -163,6 +166,7 @@ mod tests {
             first: options.start,
             options,
             owner: None,
+            unlogged: None,
             published: true,
         }
     }

@@ -89,7 +89,7 @@ impl DependencyCollector<'_> {
         let table = self.table;
         if table.primary_key.is_some() {
             let constraint = Address::new(PG_CONSTRAINT, oids::primary_constraint(table));
-            self.over(constraint, table.key.iter().copied());
+            self.over(constraint, table.key.iter().copied().chain(table.key_included()));
             self.rows.add(Address::relation(oids::primary_index(table)), Internal, [constraint]);
         }
         for index in &table.indexes {

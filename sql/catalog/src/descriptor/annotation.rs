@@ -39,6 +39,14 @@ pub enum AnnotationKind {
     /// A replica placement parameter of the table. The annotation's `part` is the parameter's position in
     /// [`crate::placement::PARAMETERS`].
     Placement = 12,
+    /// A column's `attcompression`.
+    Compression = 20,
+    /// A column's `attoptions`, as comma-separated `name=value` pairs.
+    ColumnParameters = 21,
+    /// The storage parameters of the primary key's index, as comma-separated `name=value` pairs.
+    KeyParameters = 22,
+    /// The ids of the columns after the primary key's INCLUDE, comma-separated.
+    KeyIncluded = 23,
 }
 
 /// The `part` value for an annotation on the table as a whole. Any other `part` is the id of a column, an index or a
@@ -74,6 +82,17 @@ impl TableDescriptor {
     /// Like `annotation`, for a value that is a comma-separated list. Returns the list's items.
     pub fn annotations(&self, topic: AnnotationKind, part: u32) -> impl Iterator<Item = &str> {
         self.annotation(topic, part).into_iter().flat_map(|list| list.split(','))
+    }
+
+    /// Returns the positions of the columns after the primary key's INCLUDE.
+    pub fn key_included(&self) -> Vec<usize> {
+        let position = |id: &str| self.columns.iter().position(|column| id.parse() == Ok(column.id));
+        self.annotations(AnnotationKind::KeyIncluded, WHOLE).filter_map(position).collect()
+    }
+
+    /// Sets an annotation to a comma-separated list, or removes it if there are no items.
+    pub fn annotate_list(&mut self, topic: AnnotationKind, part: u32, items: &[String]) {
+        self.annotate(topic, part, (!items.is_empty()).then(|| items.join(",")));
     }
 
     /// Returns the storage id (key prefix) under which the table's rows were first stored. A rewrite that only copies

@@ -8,7 +8,7 @@ use super::{indexes, pg_type, privilege_inquiry, user_objects, user_objects::Des
 use crate::{
     CatalogSnapshot, Object, Sequence, TableDescriptor, analyzer_catalog,
     dependency::partition_members,
-    descriptor::{IndexColumn, IndexDescriptor, annotation::AnnotationKind},
+    descriptor::{IndexColumn, IndexDescriptor, annotation::{AnnotationKind, WHOLE}},
     error::{SqlError, SqlResult, SqlState},
     name::{PG_CATALOG, quoted},
     oids,
@@ -535,7 +535,9 @@ impl FunctionCatalog {
     /// `pg_get_indexdef`: returns the index definition, or the text of one column if `column` is positive.
     fn index_definition(&self, datum: &Datum, column: Option<&Datum>, pretty: bool) -> Datum {
         let (columns, definition) = match (self.key_of(datum, oids::primary_index), self.index_of(datum)) {
-            (Some(table), _) => (key_columns(table), primary_index_definition(table)),
+            (Some(table), _) => {
+                (column_names(table, &[&table.key[..], &table.key_included()[..]].concat()), primary_index_definition(table))
+            }
             (None, Some((table, index))) => {
                 (index.positions().map(|at| quoted(&table.columns[at].name)).collect(), index_definition(table, index))
             }
@@ -566,13 +568,13 @@ impl FunctionCatalog {
     }
 }
 
-fn key_columns(table: &TableDescriptor) -> Vec<String> {
-    table.key.iter().map(|at| quoted(&table.columns[*at].name)).collect()
+fn column_names(table: &TableDescriptor, positions: &[usize]) -> Vec<String> {
+    positions.iter().map(|at| quoted(&table.columns[*at].name)).collect()
 }
 
 /// Returns the primary key's definition in CREATE TABLE syntax.
 pub fn primary_key_definition(table: &TableDescriptor) -> String {
-    format!("PRIMARY KEY ({})", key_columns(table).join(", "))
+    format!("PRIMARY KEY ({}){}", column_names(table, &table.key).join(", "), included(table, &table.key_included()))
 }
 
 /// Returns the definition of the UNIQUE or deferrable PRIMARY KEY constraint that `index` enforces.
@@ -583,28 +585,33 @@ pub fn unique_definition(table: &TableDescriptor, index: &IndexDescriptor) -> St
         (false, true) => "UNIQUE",
         (false, false) => "UNIQUE NULLS NOT DISTINCT",
     };
-    format!("{kind} ({}){}{}", columns.collect::<Vec<_>>().join(", "), included(table, index), index.deferral.words())
+    format!("{kind} ({}){}{}", columns.collect::<Vec<_>>().join(", "), included(table, &index.included), index.deferral.words())
 }
 
-/// Returns the index's INCLUDE clause, or an empty string.
-fn included(table: &TableDescriptor, index: &IndexDescriptor) -> String {
-    let names = Vec::from_iter(index.included.iter().map(|at| quoted(&table.columns[*at].name)));
+/// Returns the INCLUDE clause for the columns at these positions, or an empty string.
+fn included(table: &TableDescriptor, positions: &[usize]) -> String {
+    let names = column_names(table, positions);
     if names.is_empty() { String::new() } else { format!(" INCLUDE ({})", names.join(", ")) }
 }
 
 /// Returns the CREATE INDEX statement for the index of the table's primary key.
 pub fn primary_index_definition(table: &TableDescriptor) -> String {
     let parameters = with_clause(&index_parameters(table, oids::primary_index(table)));
-    definition(table, true, table.primary_key.as_deref().unwrap_or_default(), &key_columns(table), &parameters)
+    let (name, end) = (table.primary_key.as_deref().unwrap_or_default(), included(table, &table.key_included()));
+    definition(table, true, name, &column_names(table, &table.key), &format!("{end}{parameters}"))
 }
 
 /// The storage parameters of the primary key or of a plain index, each as `name=value`.
 pub fn index_parameters(table: &TableDescriptor, oid: u32) -> Vec<String> {
     let index = table.indexes.iter().find(|index| oids::of(index.id) == oid);
-    let of_key = if oid == oids::primary_index(table) { table.hash_shards } else { 0 };
-    let shards = Some(index.map_or(of_key, |index| index.hash_shards)).filter(|count| *count > 0);
-    let hints =
-        index.into_iter().flat_map(|index| table.annotations(AnnotationKind::Parameters, index.id)).map(str::to_owned);
+    let (hints, shards) = match index {
+        Some(index) => (table.annotations(AnnotationKind::Parameters, index.id), index.hash_shards),
+        None if oid == oids::primary_index(table) => {
+            (table.annotations(AnnotationKind::KeyParameters, WHOLE), table.hash_shards)
+        }
+        None => return Vec::new(),
+    };
+    let (hints, shards) = (hints.map(str::to_owned), Some(shards).filter(|count| *count > 0));
     hints.chain(shards.map(|count| format!("{}={count}", crate::descriptor::HASH_SHARDS))).collect()
 }
 
@@ -633,7 +640,7 @@ pub fn index_definition(table: &TableDescriptor, index: &IndexDescriptor) -> Str
     };
     let columns: Vec<String> = index.columns.iter().map(column).collect();
     let parameters = with_clause(&index_parameters(table, oids::of(index.id)));
-    let included = included(table, index);
+    let included = included(table, &index.included);
     let nulls = if index.unique && !index.nulls_distinct { " NULLS NOT DISTINCT" } else { "" };
     definition(table, index.unique, &index.name, &columns, &format!("{included}{nulls}{parameters}"))
 }

@@ -43,7 +43,8 @@ pub struct Column {
 pub fn of(table: &TableDescriptor) -> impl Iterator<Item = Index<'_>> {
     let primary = table.primary_key.iter().map(|name| {
         let columns = table.key.iter().map(|at| column(table, *at, Some(KeyClauses::default())));
-        primary(oids::primary_index(table), name, columns.collect())
+        let included = table.key_included().into_iter().map(|at| column(table, at, None));
+        primary(oids::primary_index(table), name, columns.chain(included).collect())
     });
     primary
         .chain(table.indexes.iter().map(|index| plain(table, index)))

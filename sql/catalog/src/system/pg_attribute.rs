@@ -55,9 +55,13 @@ fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &Table
     let parents = snapshot.parents_with_column(table, &column.name);
     let is_local = parents == 0 || table.annotation(AnnotationKind::LocalColumn, column.id).is_some();
     rows.amend(&[("attinhcount", int4(parents as i32)), ("attislocal", truth(is_local))]);
+    if let Some(options) = table.annotation(AnnotationKind::ColumnParameters, column.id) {
+        rows.amend(&[("attoptions", text(format!("{{{options}}}")))]);
+    }
     for (topic, name) in [
         (AnnotationKind::Statistics, "attstattarget"),
         (AnnotationKind::Storage, "attstorage"),
+        (AnnotationKind::Compression, "attcompression"),
         (AnnotationKind::Collation, "attcollation"),
     ] {
         table.annotation(topic, column.id).into_iter().for_each(|said| rows.amend(&[(name, text(said))]));

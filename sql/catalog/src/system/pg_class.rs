@@ -30,7 +30,10 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         let namespace = oids::schema_of(snapshot, &sequence.schema);
         let (oid, name) = (oids::of(sequence.id), &sequence.name);
         let owner = sequence.owner.and_then(|owner| snapshot.by_id(owner.table));
-        let persistence = persistence(&sequence.schema, owner.map(|table| &**table));
+        let persistence = match sequence.unlogged {
+            Some(unlogged) => persistence(&sequence.schema, None).or(unlogged.then_some("u")),
+            None => persistence(&sequence.schema, owner.map(|table| &**table)),
+        };
         // As in PostgreSQL, a sequence has three columns: last_value, log_cnt and is_called.
         let relation = Relation { oid, name, namespace, kind: "S", columns: 3, ..Relation::default() };
         push_relation(&mut rows, &Relation { persistence, ..relation });

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_sql::{
     nodes::{AlterTableCmd, AlterTableType as T, DropBehavior, Node, ObjectType, RenameStmt},
     token,
@@ -130,8 +130,12 @@ pub enum Hint {
     ReplicaIdentity(char, Option<String>),
     /// SET UNLOGGED, or SET LOGGED with `false`.
     Unlogged(bool),
-    /// A subcommand that is accepted but not recorded, such as SET COMPRESSION. Holds the column's name if it has one.
-    Other(Option<String>),
+    /// SET COMPRESSION of a column, with the method's `attcompression` unless it is the default.
+    Compression(String, Option<String>),
+    /// SET (…) or RESET (…) of a column's options, such as `n_distinct`.
+    ColumnParameters(String, Vec<Parameter>),
+    /// A subcommand that asks for what every table has already, such as SET TABLESPACE pg_default.
+    Nothing,
 }
 
 /// The forms of DETACH PARTITION.
@@ -357,11 +361,10 @@ fn hint(command: &AlterTableCmd) -> Result<Hint> {
     let name = owned(&command.name);
     Ok(match (command.subtype, &command.def) {
         (T::AT_SetRelOptions, Some(Node::List(list))) => Hint::Parameters(storage::parameters(list)),
-        (T::AT_ResetRelOptions, Some(Node::List(list))) => {
-            if list.iter().any(|node| matches!(node, Some(Node::DefElem(option)) if option.arg.is_some())) {
-                return Err(Error::new(SqlState::SYNTAX_ERROR, "RESET must not include values for parameters"));
-            }
-            Hint::Parameters(storage::parameters(list).into_iter().map(|(name, _)| (name, None)).collect())
+        (T::AT_ResetRelOptions, Some(Node::List(list))) => Hint::Parameters(storage::reset_parameters(list)?),
+        (T::AT_SetOptions, Some(Node::List(list))) => Hint::ColumnParameters(required(name)?, storage::parameters(list)),
+        (T::AT_ResetOptions, Some(Node::List(list))) => {
+            Hint::ColumnParameters(required(name)?, storage::reset_parameters(list)?)
         }
         (T::AT_SetStatistics, Some(Node::Integer(target))) => Hint::Statistics(name.unwrap_or_default(), *target),
         (T::AT_SetStorage, Some(Node::String(storage))) => Hint::Storage(required(name)?, storage.to_string()),
@@ -371,11 +374,11 @@ fn hint(command: &AlterTableCmd) -> Result<Hint> {
         }
         (T::AT_SetLogged | T::AT_SetUnLogged, _) => Hint::Unlogged(command.subtype == T::AT_SetUnLogged),
         (T::AT_SetCompression, Some(Node::String(method))) => {
-            storage::check_compression(Some(method)).map(|()| Hint::Other(name))?
+            Hint::Compression(required(name)?, storage::compression(Some(method))?)
         }
-        (T::AT_SetOptions | T::AT_ResetOptions | T::AT_DropOids, _) => Hint::Other(name),
-        (T::AT_SetTableSpace, _) => storage::check_tablespace(name.as_deref()).map(|()| Hint::Other(None))?,
-        (T::AT_SetAccessMethod, _) => storage::check_access_method(name.as_deref()).map(|()| Hint::Other(None))?,
+        (T::AT_DropOids, _) => Hint::Nothing,
+        (T::AT_SetTableSpace, _) => storage::check_tablespace(name.as_deref()).map(|()| Hint::Nothing)?,
+        (T::AT_SetAccessMethod, _) => storage::check_access_method(name.as_deref()).map(|()| Hint::Nothing)?,
         (other, _) => return Err(unsupported(other)),
     })
 }

@@ -27,6 +27,8 @@ pub struct ColumnDefinition {
     pub collation: Option<RelationName>,
     /// The storage mode (`attstorage`), for a column that is copied from another table.
     pub storage: Option<String>,
+    /// The method after COMPRESSION (`attcompression`), unless it is the default.
+    pub compression: Option<String>,
     /// True if the column is NOT NULL, either explicitly or because it is a serial or identity column.
     pub not_null: bool,
     /// The column's default, identity or generation expression.
@@ -118,7 +120,6 @@ impl ColumnDefinition {
     /// Reads the name, type and collation of a column definition, but not its constraints.
     fn read_head(node: &ColumnDef, source: &Source<'_>) -> Result<Self> {
         let name = required(owned(&node.colname))?;
-        storage::check_compression(node.compression.as_deref())?;
         if node.storage_name.is_some() || !node.fdwoptions.is_empty() {
             return Err(not_yet("STORAGE or OPTIONS in a column definition"));
         }
@@ -130,6 +131,7 @@ impl ColumnDefinition {
             name,
             type_name: node.typeName.as_deref().map(|type_name| source.type_name(type_name)).transpose()?,
             collation: node.collClause.as_ref().map(|clause| source.name(&clause.collname)).transpose()?,
+            compression: storage::compression(node.compression.as_deref())?,
             ..ColumnDefinition::default()
         };
         let Some(TypeName::Named { name, is_array, .. }) = &mut column.type_name else { return Ok(column) };

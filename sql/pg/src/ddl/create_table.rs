@@ -55,8 +55,7 @@ pub enum CommitAction {
     Drop,
 }
 
-/// A LIKE clause of CREATE TABLE. INCLUDING STATISTICS and INCLUDING COMPRESSION are ignored, because FlareDB's tables
-/// have neither extended statistics nor per-column compression.
+/// A LIKE clause of CREATE TABLE.
 #[derive(Clone, Debug, Default)]
 pub struct LikeClause {
     /// The relation whose columns are copied.
@@ -77,6 +76,8 @@ pub struct LikeClause {
     pub statistics: bool,
     /// INCLUDING STORAGE: copy the columns' storage modes.
     pub storage: bool,
+    /// INCLUDING COMPRESSION: copy the columns' compression methods.
+    pub compression: bool,
     /// INCLUDING COMMENTS: copy the comments.
     pub comments: bool,
 }
@@ -164,5 +165,6 @@ fn like(clause: &TableLikeClause, position: usize, source: &Source<'_>) -> Resul
         indexes: includes(TableLikeOption::CREATE_TABLE_LIKE_INDEXES),
         statistics: includes(TableLikeOption::CREATE_TABLE_LIKE_STATISTICS),
         storage: includes(TableLikeOption::CREATE_TABLE_LIKE_STORAGE),
+        compression: includes(TableLikeOption::CREATE_TABLE_LIKE_COMPRESSION),
     })
 }

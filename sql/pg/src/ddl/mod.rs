@@ -4,9 +4,8 @@
 //!   ParsedStatement ── Utility::of ──► CreateTable, AlterTable, CreateIndex …   names unresolved; expressions as text
 //! ```
 //!
-//! Every clause of the parse tree becomes a field or an error. Only clauses that tune PostgreSQL's storage are ignored:
-//! the default tablespace, the access method `heap`, column compression, and UNLOGGED on a sequence. Error positions
-//! are byte offsets into the parsed text.
+//! Every clause of the parse tree becomes a field or an error. Only the default tablespace and the access method `heap`
+//! are ignored. Error positions are byte offsets into the parsed text.
 
 pub mod access;
 mod alter_table;

@@ -58,15 +58,19 @@ pub struct SequenceOptions {
     pub name: Option<RelationName>,
     /// SET GENERATED of an identity column: `true` for ALWAYS.
     pub always: Option<bool>,
+    /// UNLOGGED (true) or LOGGED (false) of a new sequence.
+    pub unlogged: Option<bool>,
 }
 
 impl CreateSequence {
     pub(super) fn read(node: &CreateSeqStmt, source: &Source<'_>) -> Result<Self> {
+        let persistence = required(node.sequence.as_ref())?.relpersistence;
+        let options = SequenceOptions::read(&node.options, false, source)?;
         Ok(CreateSequence {
             name: source.relation(node.sequence.as_deref())?,
-            temporary: required(node.sequence.as_ref())?.relpersistence == b't',
+            temporary: persistence == b't',
             if_not_exists: node.if_not_exists,
-            options: SequenceOptions::read(&node.options, false, source)?,
+            options: SequenceOptions { unlogged: Some(persistence == b'u'), ..options },
         })
     }
 }
@@ -115,7 +119,7 @@ impl SequenceOptions {
                 ("sequence_name", Some(Node::List(parts))) if is_new_identity => {
                     options.name = Some(source.name(parts)?)
                 }
-                ("logged" | "unlogged", _) if is_new_identity => {}
+                ("logged" | "unlogged", _) if is_new_identity => options.unlogged = Some(name == "unlogged"),
                 _ => {
                     let message = format!("invalid sequence option {}", name.replace('_', " ").to_uppercase());
                     return Err(error_at(SqlState::SYNTAX_ERROR, message, option.location));

@@ -27,6 +27,14 @@ pub(super) fn parameters(list: &List) -> Vec<Parameter> {
     list.iter().flatten().filter_map(parameter).collect()
 }
 
+/// Converts the parameter list of RESET. Fails with 42601 if it has values.
+pub(super) fn reset_parameters(list: &List) -> Result<Vec<Parameter>> {
+    if list.iter().any(|node| matches!(node, Some(Node::DefElem(option)) if option.arg.is_some())) {
+        return Err(Error::new(SqlState::SYNTAX_ERROR, "RESET must not include values for parameters"));
+    }
+    Ok(parameters(list).into_iter().map(|(name, _)| (name, None)).collect())
+}
+
 /// Accepts only the default tablespace. Fails with 42704 for an unknown one, and with 22023 for `pg_global`.
 pub(super) fn check_tablespace(name: Option<&str>) -> Result<()> {
     match name {
@@ -47,10 +55,13 @@ pub(super) fn check_access_method(name: Option<&str>) -> Result<()> {
     }
 }
 
-/// Validates a compression method. Fails with 22023 for an unknown one.
-pub(super) fn check_compression(name: Option<&str>) -> Result<()> {
+/// Returns the `attcompression` of a compression method, or `None` for the default. Fails with 22023 for an unknown
+/// method.
+pub(super) fn compression(name: Option<&str>) -> Result<Option<String>> {
     match name {
-        None | Some("default" | "pglz" | "lz4") => Ok(()),
+        None | Some("default") => Ok(None),
+        Some("pglz") => Ok(Some("p".to_owned())),
+        Some("lz4") => Ok(Some("l".to_owned())),
         Some(name) => {
             Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid compression method \"{name}\"")))
         }

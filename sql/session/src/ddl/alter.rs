@@ -104,6 +104,9 @@ impl AlterScope<'_> {
                 let mut new = foreign_key::next(table);
                 hint::alter(&mut new, &table.name, said)?;
                 pending.put(Arc::new(new));
+                if matches!(said, pg::ddl::Hint::Unlogged(_)) {
+                    super::sequence::follow_persistence(pending, table.id)?;
+                }
             }
         }
         if matches!(
@@ -347,6 +350,7 @@ impl AlterScope<'_> {
         new.columns[at].column_type = to;
         collation::set(&pending.catalog, &mut new, at, collate)?;
         new.annotate(AnnotationKind::Storage, column.id, None);
+        new.annotate(AnnotationKind::Compression, column.id, None);
         let indexed = table.key.contains(&at)
             || table.indexes.iter().any(|index| index.columns.iter().any(|column| column.at == at));
         if indexed {

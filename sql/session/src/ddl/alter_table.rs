@@ -176,8 +176,7 @@ fn change_other(
         }
         (AlterAction::Rename(name), _, Ok(old)) => sequence::rename(pending, old, name),
         (AlterAction::SetSchema(schema), _, Ok(old)) => sequence::move_to(pending, old, schema),
-        // SET LOGGED and SET UNLOGGED have no effect: every sequence is replicated and durable.
-        (AlterAction::Hint(Hint::Unlogged(_)), _, Ok(_)) => Ok(()),
+        (AlterAction::Hint(Hint::Unlogged(unlogged)), _, Ok(old)) => sequence::set_unlogged(pending, old, Some(*unlogged)),
         _ => Err(SqlError::unsupported(format!(
             "{} … {} of {} \"{}\"",
             alter.class.alter_tag(),

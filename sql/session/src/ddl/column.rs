@@ -59,7 +59,7 @@ pub fn read(
     Ok((column, draws))
 }
 
-/// Records the collation and the storage mode of the new column at position `at`.
+/// Records the collation, the storage mode and the compression method of the new column at position `at`.
 pub fn annotate(
     catalog: &CatalogSnapshot,
     table: &mut TableDescriptor,
@@ -67,6 +67,7 @@ pub fn annotate(
     definition: &ColumnDefinition,
 ) -> SqlResult<()> {
     table.annotate(AnnotationKind::Storage, table.columns[at].id, definition.storage.clone());
+    super::hint::set_compression(table, at, definition.compression.clone())?;
     collation::set(catalog, table, at, definition.collation.as_ref())
 }
 

@@ -130,29 +130,18 @@ async fn add_using(
     if !foreign_key::on_table(&pending.catalog, table, Some(found.id)).is_empty() {
         return Err(SqlError::unsupported("such a constraint USING an index that foreign keys use"));
     }
+    let hints = table.annotations(catalog::annotation::AnnotationKind::Parameters, found.id);
+    let hints = Vec::from_iter(hints.map(str::to_owned));
     index::remove(pending, table, found.id);
     let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(table));
     let (name, columns) = (Some(name), found.columns.iter().map(|column| column.at).collect());
+    let (included, nulls_distinct, hash_shards) = (found.included.clone(), found.nulls_distinct, found.hash_shards);
     if primary {
-        let key = Key { name, columns, deferral, hash_shards: found.hash_shards };
+        let key = Key { name, columns, deferral, hash_shards, included, hints };
         return primary_key::add_key(gateway, pending, &table, key, transaction).await;
     }
-    index::add(
-        gateway,
-        pending,
-        &table,
-        index::UniqueClause {
-            name,
-            columns,
-            included: found.included.clone(),
-            nulls_distinct: found.nulls_distinct,
-            deferral,
-            primary,
-            hash_shards: found.hash_shards,
-        },
-        transaction,
-    )
-    .await
+    let unique = index::UniqueClause { name, columns, included, nulls_distinct, deferral, primary, hash_shards, hints };
+    index::add(gateway, pending, &table, unique, transaction).await
 }
 
 /// Fails with 23514 for a row that breaks a CHECK.

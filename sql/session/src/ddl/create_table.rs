@@ -129,6 +129,7 @@ async fn made(
     (0..table.columns.len()).try_for_each(|at| super::default::bind(pending, &mut table, at))?;
     for unique in uniques {
         id += 1;
+        table.annotate_list(AnnotationKind::Parameters, id, &unique.hints);
         let index = index::unique_index(catalog, &table, unique, id, &names)?;
         names.push(index.name.clone());
         table.indexes.push(index);
@@ -245,10 +246,13 @@ fn describe(
         }
     }
     let mut uniques = without_repeats(&mut key, uniques);
-    let hash_shards = key.as_ref().filter(|key| key.deferral == Deferral::Never).map_or(0, |key| key.hash_shards);
+    let of_rows = key.as_ref().filter(|key| key.deferral == Deferral::Never);
+    let (hash_shards, hints) = of_rows.map(|key| (key.hash_shards, key.hints.clone())).unwrap_or_default();
+    let included = Vec::from_iter(of_rows.iter().flat_map(|key| &key.included).map(|at| columns[*at].id));
     let (primary_key, key, beside) = keyed_by(key, &name, &mut columns);
     uniques.splice(0..0, beside);
-    let table = TableDescriptor { schema, primary_key, hash_shards, ..TableDescriptor::new(0, name, columns, key) };
+    let mut table = TableDescriptor { schema, primary_key, hash_shards, ..TableDescriptor::new(0, name, columns, key) };
+    super::hint::of_primary_key(&mut table, &included, &hints);
     Ok(TableDefinition { table, draws, uniques, checks, references })
 }
 
@@ -262,7 +266,8 @@ fn without_repeats(key: &mut Option<Key>, said: Vec<UniqueClause>) -> Vec<Unique
             continue;
         }
         let own = (&unique.columns, unique.deferral, unique.nulls_distinct);
-        let of_key = key.as_mut().filter(|key| (&key.columns, key.deferral, true) == own).map(|key| &mut key.name);
+        let of_key = key.as_mut().filter(|key| key.included.is_empty() && (&key.columns, key.deferral, true) == own);
+        let of_key = of_key.map(|key| &mut key.name);
         let earlier = kept.iter_mut().find(|known| (&known.columns, known.deferral, known.nulls_distinct) == own);
         match of_key.or(earlier.map(|known| &mut known.name)) {
             Some(name) => *name = name.take().or(unique.name),
@@ -291,6 +296,10 @@ pub struct Key {
     pub deferral: Deferral,
     /// The number of hash shards of the primary key; 0 if it is not sharded.
     pub hash_shards: u8,
+    /// Positions of the columns of INCLUDE. They change nothing, because the whole row is stored under the key.
+    pub included: Vec<usize>,
+    /// The other storage parameters of the key's index, as `name=value`.
+    pub hints: Vec<String>,
 }
 
 impl Key {
@@ -300,23 +309,15 @@ impl Key {
         if self.deferral == Deferral::Never {
             return Err(self);
         }
-        let Key { name, columns, deferral, hash_shards } = self;
-        Ok(UniqueClause {
-            name,
-            columns,
-            included: Vec::new(),
-            nulls_distinct: true,
-            deferral,
-            primary: true,
-            hash_shards,
-        })
+        let Key { name, columns, deferral, hash_shards, included, hints } = self;
+        Ok(UniqueClause { name, columns, included, nulls_distinct: true, deferral, primary: true, hash_shards, hints })
     }
 }
 
-/// Resolves a table's PRIMARY KEY clause. INCLUDE has no effect, because the whole row is stored under the key.
+/// Resolves a table's PRIMARY KEY clause.
 pub fn read_key(primary: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<Key> {
-    let UniqueClause { name, columns, deferral, hash_shards, .. } = index::read_unique(primary, columns)?;
-    Ok(Key { name, columns, deferral, hash_shards })
+    let UniqueClause { name, columns, deferral, hash_shards, included, hints, .. } = index::read_unique(primary, columns)?;
+    Ok(Key { name, columns, deferral, hash_shards, included, hints })
 }
 
 /// Chooses the key under which rows are stored: the primary key, or a new hidden row id if the primary key is missing

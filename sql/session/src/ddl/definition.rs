@@ -8,7 +8,6 @@ use catalog::{
     access::{Class, Securable},
     acl,
     annotation::AnnotationKind,
-    descriptor::HASH_SHARDS,
     error::{SqlError, SqlResult, SqlState},
     name::{RelationName, quoted},
     system::{functions, oids, user_objects},
@@ -147,6 +146,7 @@ pub fn inheritance(is_partition: bool) -> LikeClause {
         generated: true,
         constraints: true,
         storage: true,
+        compression: true,
         indexes: is_partition,
         ..LikeClause::default()
     }
@@ -167,9 +167,11 @@ pub fn column(
     column: &ColumnDescriptor,
     like: &LikeClause,
 ) -> SqlResult<ColumnDefinition> {
+    let annotation = |topic, is_included: bool| table.annotation(topic, column.id).filter(|_| is_included).map(str::to_owned);
     Ok(ColumnDefinition {
         collation: collation::of_column(catalog, table, column),
-        storage: table.annotation(AnnotationKind::Storage, column.id).filter(|_| like.storage).map(str::to_owned),
+        storage: annotation(AnnotationKind::Storage, like.storage),
+        compression: annotation(AnnotationKind::Compression, like.compression),
         not_null: !column.nullable,
         value: value(catalog, column, like)?,
         ..name_and_type(column)
@@ -210,11 +212,16 @@ fn names<'a>(table: &TableDescriptor, positions: impl IntoIterator<Item = &'a us
 
 /// Returns a table's PRIMARY KEY and UNIQUE constraints as clauses of a CREATE TABLE, without their names.
 fn keys(table: &TableDescriptor) -> impl Iterator<Item = KeyClause> {
-    let shards = |count: u8| Vec::from_iter((count > 0).then(|| (HASH_SHARDS.to_owned(), Some(count.to_string()))));
+    let parameters = move |oid: u32| -> Vec<(String, Option<String>)> {
+        let all = functions::index_parameters(table, oid);
+        let pairs = all.iter().filter_map(|pair| pair.split_once('='));
+        pairs.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))).collect()
+    };
     let primary = table.primary_key.iter().map(move |_| KeyClause {
         primary: true,
         columns: names(table, &table.key),
-        parameters: shards(table.hash_shards),
+        included: names(table, &table.key_included()),
+        parameters: parameters(oids::primary_index(table)),
         ..KeyClause::default()
     });
     primary.chain(table.indexes.iter().filter(|index| index.constraint).map(move |index| KeyClause {
@@ -223,7 +230,7 @@ fn keys(table: &TableDescriptor) -> impl Iterator<Item = KeyClause> {
         included: names(table, &index.included),
         nulls_not_distinct: !index.nulls_distinct,
         deferral: index.deferral,
-        parameters: shards(index.hash_shards),
+        parameters: parameters(oids::of(index.id)),
         ..KeyClause::default()
     }))
 }

@@ -30,6 +30,8 @@ const INDEX_PARAMETERS: [&str; 7] = [
     "pages_per_range",
     "autosummarize",
 ];
+/// The accepted options of a column (manual, ALTER TABLE).
+const COLUMN_PARAMETERS: [&str; 2] = ["n_distinct", "n_distinct_inherited"];
 /// The highest value of ALTER COLUMN … SET STATISTICS. Larger values are lowered to it.
 const MAX_TARGET: i32 = 10_000;
 
@@ -46,10 +48,46 @@ pub fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]
             hints.push((name.clone(), value.clone()));
         }
     }
-    let known = table.annotations(AnnotationKind::Parameters, part).map(str::to_owned).collect();
-    let all = with_parameters(known, &hints, part == WHOLE)?;
-    table.annotate(AnnotationKind::Parameters, part, (!all.is_empty()).then(|| all.join(",")));
+    let is_known: fn(&str) -> bool = if part == WHOLE { is_of_table } else { is_of_index };
+    update_list(table, (AnnotationKind::Parameters, part), &hints, is_known)
+}
+
+fn is_of_table(name: &str) -> bool {
+    name.starts_with("autovacuum_") || TABLE_PARAMETERS.contains(&name)
+}
+
+fn is_of_index(name: &str) -> bool {
+    INDEX_PARAMETERS.contains(&name)
+}
+
+/// Applies SET and RESET to the parameters in an annotation.
+fn update_list(
+    table: &mut TableDescriptor,
+    (topic, part): (AnnotationKind, u32),
+    said: &[Parameter],
+    is_known: fn(&str) -> bool,
+) -> SqlResult<()> {
+    let all = with_parameters(table.annotations(topic, part).map(str::to_owned).collect(), said, is_known)?;
+    table.annotate_list(topic, part, &all);
     Ok(())
+}
+
+/// Sets the `attcompression` of the column at position `at`. Fails with 0A000 for a type whose values PostgreSQL does
+/// not compress.
+pub fn set_compression(table: &mut TableDescriptor, at: usize, method: Option<String>) -> SqlResult<()> {
+    let of = table.columns[at].column_type.pg_type;
+    if method.is_some() && pg::types::row(of.below_domains().oid()).is_some_and(|row| row.storage == b'p') {
+        let message = format!("column data type {} does not support compression", of.sql_name());
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    table.annotate(AnnotationKind::Compression, table.columns[at].id, method);
+    Ok(())
+}
+
+/// Stores the INCLUDE and WITH clauses of the primary key: the ids of columns, and `name=value` pairs.
+pub fn of_primary_key(table: &mut TableDescriptor, included: &[u32], hints: &[String]) {
+    table.annotate_list(AnnotationKind::KeyIncluded, WHOLE, &Vec::from_iter(included.iter().map(u32::to_string)));
+    table.annotate_list(AnnotationKind::KeyParameters, WHOLE, hints);
 }
 
 /// Splits an index's WITH clause into the number of hash shards (0 for none) and the other parameters. Fails with 22023
@@ -68,21 +106,17 @@ pub fn hash_shards(said: &[Parameter]) -> SqlResult<(u8, Vec<Parameter>)> {
     }
 }
 
-/// Returns the number of hash shards that a key constraint's WITH clause asks for. Other storage parameters are
-/// validated but not stored. Fails with 22023 for an unknown one.
-pub fn of_constraint(said: &[Parameter]) -> SqlResult<u8> {
+/// Splits a key constraint's WITH clause into the number of hash shards and the other parameters, as `name=value`.
+/// Fails with 22023 for an unknown one.
+pub fn of_constraint(said: &[Parameter]) -> SqlResult<(u8, Vec<String>)> {
     let (shards, hints) = hash_shards(said)?;
-    with_parameters(Vec::new(), &hints, false).map(|_| shards)
+    Ok((shards, with_parameters(Vec::new(), &hints, is_of_index)?))
 }
 
 /// Applies SET and RESET of storage parameters to a list of `name=value` strings.
-fn with_parameters(mut all: Vec<String>, said: &[Parameter], of_table: bool) -> SqlResult<Vec<String>> {
+fn with_parameters(mut all: Vec<String>, said: &[Parameter], is_known: fn(&str) -> bool) -> SqlResult<Vec<String>> {
     for (name, value) in said {
         all.retain(|known| known.split('=').next() != Some(name));
-        let is_known = match of_table {
-            true => name.starts_with("autovacuum_") || TABLE_PARAMETERS.contains(&name.as_str()),
-            false => INDEX_PARAMETERS.contains(&name.as_str()),
-        };
         match (name.as_str(), value) {
             (_, None) => {}
             ("oids", Some(value)) if value == "false" => {}
@@ -94,7 +128,7 @@ fn with_parameters(mut all: Vec<String>, said: &[Parameter], of_table: bool) -> 
             }
             // Ignore TOAST parameters, because FlareDB has no TOAST tables.
             _ if name.starts_with("toast.") => {}
-            _ if !is_known => return Err(invalid(format!("unrecognized parameter \"{name}\""))),
+            _ if !is_known(name) => return Err(invalid(format!("unrecognized parameter \"{name}\""))),
             (_, Some(value)) if value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte)) => {
                 all.push(format!("{name}={value}"))
             }
@@ -139,6 +173,9 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
         Hint::Parameters(said) if let Some(index) = table.indexes.iter().find(|index| index.name == relation) => {
             return set_parameters(table, index.id, said);
         }
+        Hint::Parameters(said) if table.primary_key.as_deref() == Some(relation) => {
+            return update_list(table, (AnnotationKind::KeyParameters, WHOLE), said, is_of_index);
+        }
         _ if relation != table.name => return Ok(()),
         Hint::Statistics(_, target) if *target < -1 => {
             return Err(invalid(format!("statistics target {target} is too low")));
@@ -157,8 +194,15 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
             (AnnotationKind::ReplicaIdentity, WHOLE, Some(name.as_ref().map_or(Ok(letter.to_string()), index)?))
         }
         Hint::Unlogged(said) => (AnnotationKind::Unlogged, WHOLE, said.then(String::new)),
-        Hint::Other(Some(name)) => return column(name).map(drop),
-        Hint::Other(None) | Hint::Parameters(_) => return Ok(()),
+        Hint::Compression(name, method) => {
+            let at = table.place_of(name)?;
+            return set_compression(table, at, method.clone());
+        }
+        Hint::ColumnParameters(name, said) => {
+            let place = (AnnotationKind::ColumnParameters, column(name)?);
+            return update_list(table, place, said, |name| COLUMN_PARAMETERS.contains(&name));
+        }
+        Hint::Nothing | Hint::Parameters(_) => return Ok(()),
     };
     table.annotate(topic, part, text);
     Ok(())

@@ -19,6 +19,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
+    annotation::AnnotationKind,
     changes::CatalogChanges,
     descriptor::{IndexColumn, IndexDescriptor, MAX_KEY_COLUMNS},
     error::{Severity, SqlError, SqlResult, SqlState},
@@ -56,6 +57,8 @@ pub struct UniqueClause {
     pub primary: bool,
     /// The number of hash shards of the index; 0 if it is not sharded.
     pub hash_shards: u8,
+    /// The other storage parameters of the index, as `name=value`.
+    pub hints: Vec<String>,
 }
 
 /// Resolves the columns of a UNIQUE or PRIMARY KEY constraint. Fails with 42703 for an unknown column, 42701 for a
@@ -67,8 +70,10 @@ pub fn read_unique(key: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<U
         let message = format!("column \"{}\" appears twice in {kind} constraint", key.columns[twice]);
         return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
     }
+    let (hash_shards, hints) = super::hint::of_constraint(&key.parameters)?;
     Ok(UniqueClause {
-        hash_shards: super::hint::of_constraint(&key.parameters)?,
+        hash_shards,
+        hints,
         name: key.name.clone(),
         columns: found,
         included: included(&key.included, columns)?,
@@ -186,8 +191,16 @@ pub async fn add(
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
     let id = gateway.new_ids(1).await?;
+    let mut new = (**table).clone();
+    new.annotate_list(AnnotationKind::Parameters, id, &unique.hints);
     let index = unique_index(&pending.catalog, table, unique, id, &[])?;
-    build(gateway, pending, table, index, transaction).await
+    if index.primary {
+        index.columns.iter().for_each(|column| new.columns[column.at].nullable = false);
+    }
+    new.indexes.push(index.clone());
+    new.version += 1;
+    let codec = IndexCodec::new(&new, &index);
+    fill_in(gateway, pending, (table, new), codec, transaction).await
 }
 
 /// Runs CREATE INDEX. Returns a notice for the client, for example if IF NOT EXISTS skips the statement.
@@ -288,24 +301,6 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         public: true,
         only_pruned: false,
     })
-}
-
-/// Adds a new index to the table, as an uncommitted change in `pending`, and builds its entries for the existing rows.
-async fn build(
-    gateway: &Arc<Gateway>,
-    pending: &mut PendingDdl,
-    table: &Table,
-    index: IndexDescriptor,
-    transaction: &DdlTransaction<'_>,
-) -> SqlResult<()> {
-    let mut new = (**table).clone();
-    if index.primary {
-        index.columns.iter().for_each(|column| new.columns[column.at].nullable = false);
-    }
-    new.indexes.push(index.clone());
-    new.version += 1;
-    let codec = IndexCodec::new(&new, &index);
-    fill_in(gateway, pending, (table, new), codec, transaction).await
 }
 
 /// Backfills the new index `codec` from the table's rows. Then replaces the descriptor `table` in `pending` with `new`,

@@ -203,15 +203,20 @@ fn merged(
         check_storage(known, column, what)?;
     }
     check_generation(known, column, what == "column")?;
+    known.compression = known.compression.take().or_else(|| column.compression.clone());
     known.value = column.value.clone().or(known.value.take());
 
     known.not_null |= column.not_null;
     Ok(Some(at))
 }
 
-/// Fails with 42804 for two definitions of a column with different storage modes.
+/// Fails with 42804 for two definitions of a column with different storage modes or compression methods.
 fn check_storage(known: &ColumnDefinition, new: &ColumnDefinition, what: &str) -> SqlResult<()> {
     let name = &new.name;
+    if new.compression.is_some() && known.compression.is_some() && known.compression != new.compression {
+        let message = format!("column \"{name}\" has a compression method conflict");
+        return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
+    }
     if new.storage.is_some() && known.storage.is_some() && known.storage != new.storage {
         let message = format!("{what} \"{name}\" has a storage parameter conflict");
         return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
@@ -644,6 +649,7 @@ fn keys_missing(parent: &TableDescriptor, table: &TableDescriptor) -> Vec<index:
             deferral,
             primary: false,
             hash_shards,
+            hints: Vec::new(),
         };
     missing.map(unique).collect()
 }

@@ -42,6 +42,8 @@ pub async fn add_key(
     new.key = key.columns.into_iter().map(place).collect();
     new.key.clone().into_iter().for_each(|at| new.columns[at].nullable = false);
     (new.primary_key, new.hash_shards) = (Some(constraint), key.hash_shards);
+    let included = Vec::from_iter(key.included.iter().map(|at| table.columns[*at].id));
+    super::hint::of_primary_key(&mut new, &included, &key.hints);
     super::alter::moved_columns(pending, table, &kept);
     let sources = kept.into_iter().map(Source::Column).collect();
     rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new() }, transaction).await
@@ -59,6 +61,7 @@ pub async fn drop(
     new.columns.push(create_table::row_id());
     (new.key, new.primary_key, new.hash_shards) = (vec![new.columns.len() - 1], None, 0);
     sources.push(Source::RowId);
+    super::hint::of_primary_key(&mut new, &[], &[]);
     // Clear CLUSTER ON, or it would apply to a later primary key, which gets the same oid.
     if table.annotation(AnnotationKind::Cluster, WHOLE) == Some(oids::primary_index(table).to_string().as_str()) {
         new.annotate(AnnotationKind::Cluster, WHOLE, None);

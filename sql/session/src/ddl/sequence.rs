@@ -49,6 +49,7 @@ pub fn described(
     pg_type: PgType,
     catalog: &CatalogSnapshot,
 ) -> SqlResult<SequenceDescriptor> {
+    let unlogged = options.unlogged;
     let (pg_type, restart) = (type_of(options, catalog)?.unwrap_or(pg_type), options.restart.flatten());
     let increment = options.increment.unwrap_or(1);
     let (low, high) = limits(pg_type);
@@ -75,6 +76,7 @@ pub fn described(
         first,
         options,
         owner: None,
+        unlogged,
         published: false,
     })
 }
@@ -192,6 +194,18 @@ pub fn rename(pending: &mut PendingDdl, old: &Sequence, name: &str) -> SqlResult
         return Err(store::duplicate_relation(name));
     }
     put(pending, old, SequenceDescriptor { name: name.to_owned(), version: old.version + 1, ..(**old).clone() })
+}
+
+/// Sets [`SequenceDescriptor::unlogged`].
+pub fn set_unlogged(pending: &mut PendingDdl, old: &Sequence, unlogged: Option<bool>) -> SqlResult<()> {
+    put(pending, old, SequenceDescriptor { unlogged, version: old.version + 1, ..(**old).clone() })
+}
+
+/// Makes the sequences that a table owns logged or unlogged as the table is.
+pub fn follow_persistence(pending: &mut PendingDdl, table: u32) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    let owned = catalog.sequences().filter(|sequence| sequence.owner.is_some_and(|owner| owner.table == table));
+    owned.filter(|sequence| sequence.unlogged.is_some()).try_for_each(|old| set_unlogged(pending, old, None))
 }
 
 /// Runs ALTER SEQUENCE … SET SCHEMA. Fails with 0A000 for a sequence that a column owns.
