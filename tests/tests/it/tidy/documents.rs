@@ -23,6 +23,7 @@ fn documents_are_there() {
         "docs/tutorial.md",
         "docs/migrating.md",
         "docs/compatibility.md",
+        "docs/differences.md",
         "docs/internals.md",
         "docs/sql.md",
         "docs/operations.md",
