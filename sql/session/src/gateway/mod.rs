@@ -8,10 +8,7 @@ mod upgrade;
 mod writers;
 
 use std::{
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock, atomic::Ordering},
     time::Duration,
 };
 
@@ -42,7 +39,7 @@ use self::{garbage::GarbageQueue, seen_catalogs::SeenCatalogs};
 use crate::{
     advisory::SessionAdvisoryLocks,
     backend::{Backend, Backends},
-    config::{GatewayConfig, Startup},
+    config::{ClientAccess, GatewayConfig, Startup},
     login::{self, LoginRequest, RequiredCredential},
     notify::Channels,
     plan::StatementPlanner,
@@ -75,7 +72,7 @@ pub struct Gateway {
     channels: Arc<Channels>,
     id: OnceLock<u64>,
     started_us: u64,
-    trusting: AtomicBool,
+    client_access: OnceLock<ClientAccess>,
     plant: PlantedSlot,
 }
 
@@ -111,7 +108,7 @@ impl Gateway {
             channels,
             id: OnceLock::new(),
             started_us,
-            trusting: AtomicBool::new(false),
+            client_access: OnceLock::new(),
             plant,
         })
     }
@@ -147,14 +144,17 @@ impl Gateway {
         self.id.get().copied().unwrap_or(0)
     }
 
-    /// Lets clients log in to this node without a password (`trust`) until any role is given a password. Applies only
-    /// while the default login rules are in use.
-    pub fn trust_until_password(&self) {
-        self.trusting.store(true, Ordering::Relaxed);
+    /// Tells the gateway how clients reach it. Only the first call has an effect.
+    pub fn set_client_access(&self, access: ClientAccess) {
+        self.client_access.get_or_init(|| access);
+    }
+
+    pub(crate) fn client_access(&self) -> Option<&ClientAccess> {
+        self.client_access.get()
     }
 
     pub(crate) fn is_trusting(&self) -> bool {
-        self.trusting.load(Ordering::Relaxed)
+        self.client_access().is_some_and(|access| access.trusts_until_password)
     }
 
     /// Returns whether no role has a password yet and the login rules are the default ones.
@@ -235,8 +235,9 @@ impl Gateway {
     pub(crate) fn enter(&self, startup: (&Startup, u32, Database), catalog: &Arc<LeasedCatalog>) -> Arc<Backend> {
         let store = self.config.client.local_store().map_or(0, |store| store.0);
         let sequences = Arc::new(Sequences::new(Arc::clone(&self.pools)));
+        let namespace = startup.2.advisory_namespace;
         let advisory =
-            |pid| SessionAdvisoryLocks::new(self.config.clone(), Arc::clone(catalog), self.id(), pid, self.plant);
+            |pid| SessionAdvisoryLocks::new(self.config.clone(), Arc::clone(catalog), self.id(), pid, namespace, self.plant);
         self.backends.enter(store, startup, sequences, self.now_us(), advisory)
     }
 
@@ -354,7 +355,7 @@ impl Gateway {
 
     /// Fails with 55000 if the cluster version does not allow one of the features yet.
     pub(crate) async fn check_cluster_version(&self, features: &[proto::version::Feature]) -> SqlResult<()> {
-        if features.is_empty() {
+        if features.iter().all(|feature| self.config.pd.known_cluster_version().allows(*feature)) {
             return Ok(());
         }
         let version = self.config.pd.cluster_version().await?;
