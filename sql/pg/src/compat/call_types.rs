@@ -71,7 +71,7 @@ fn declared_fields(function: &Function, (inputs, result): (&[u32], u32), env: &d
         let name = function.argnames.get(at).filter(|name| !name.is_empty()).cloned();
         Field { name: name.unwrap_or_else(|| format!("column{}", number + 1)), oid, type_mod: -1 }
     }));
-    Ok((fields.len() > 1).then_some(fields))
+    Ok((fields.len() > 1 || function.kind == b'p').then_some(fields))
 }
 
 /// Coerces the values that an SQL function returned to its result type, or to its column definition `list`. Columns get

@@ -98,7 +98,7 @@ pub(super) fn start(
             result.rows =
                 frame.run(&prepared, arguments, (!function.retset).then_some(1)).map_err(context)?.into_iter();
         }
-        result.fields = builds_row(&prepared.types, gives).then(|| prepared.types.clone());
+        result.fields = (function.kind == b'p' || builds_row(&prepared.types, gives)).then(|| prepared.types.clone());
     }
     Ok(result)
 }
