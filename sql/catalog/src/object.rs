@@ -146,7 +146,7 @@ struct ObjectRecord {
 }
 
 /// Records store a kind as its index in this array, so the order must not change.
-const KINDS: [ObjectKind; 13] = [
+const KINDS: [ObjectKind; 18] = [
     ObjectKind::Schema,
     ObjectKind::View,
     ObjectKind::Type,
@@ -160,28 +160,19 @@ const KINDS: [ObjectKind; 13] = [
     ObjectKind::Query,
     ObjectKind::Database,
     ObjectKind::Condition,
+    ObjectKind::Collation,
+    ObjectKind::Cast,
+    ObjectKind::Statistics,
+    ObjectKind::TextSearchConfiguration,
+    ObjectKind::TextSearchDictionary,
 ];
-
-/// The kinds that need cluster version 2, each with the number that records store.
-const EXTENDED_KINDS: [(ObjectKind, u32); 4] = [
-    (ObjectKind::Cast, 60),
-    (ObjectKind::Statistics, 61),
-    (ObjectKind::TextSearchConfiguration, 62),
-    (ObjectKind::TextSearchDictionary, 63),
-];
-/// The stored number of [`ObjectKind::Collation`].
-const COLLATION: u32 = 40;
 
 /// Encodes a descriptor for storage.
 pub fn encode(object: &ObjectDescriptor) -> Bytes {
     let object = object.clone();
-    let extended = EXTENDED_KINDS.iter().find(|(kind, _)| *kind == object.kind).map(|(_, number)| *number);
-    let record = ObjectRecord {
+    versioned(&ObjectRecord {
         id: object.id,
-        kind: match object.kind {
-            ObjectKind::Collation => COLLATION,
-            kind => KINDS.iter().position(|known| *known == kind).unwrap_or_default() as u32,
-        },
+        kind: KINDS.iter().position(|known| *known == object.kind).unwrap_or_default() as u32,
         schema: object.schema,
         name: object.name,
         version: object.version,
@@ -193,19 +184,16 @@ pub fn encode(object: &ObjectDescriptor) -> Bytes {
         rule_of: object.rule_of,
         extension: object.extension,
         is_bound: object.is_bound,
-    };
-    versioned(&ObjectRecord { kind: extended.unwrap_or(record.kind), ..record })
+    })
 }
 
 /// Decodes a stored object descriptor. Fails with XX001 if it is corrupt or has another format version.
 pub fn decode(bytes: &[u8]) -> SqlResult<Object> {
     let record: ObjectRecord = record_of(bytes)?;
     let kind = KINDS.get(record.kind as usize).copied();
-    let kind = kind.or((record.kind == COLLATION).then_some(ObjectKind::Collation));
     Ok(Arc::new(ObjectDescriptor {
         id: record.id,
-        kind: (kind.or(EXTENDED_KINDS.iter().find(|(_, number)| *number == record.kind).map(|(kind, _)| *kind)))
-            .ok_or_else(|| corrupt(format!("object {} is of no known kind", record.name)))?,
+        kind: kind.ok_or_else(|| corrupt(format!("object {} is of no known kind", record.name)))?,
         schema: record.schema,
         name: record.name,
         version: record.version,
@@ -226,7 +214,7 @@ mod tests {
 
     #[test]
     fn descriptors_come_back() {
-        for kind in KINDS.into_iter().chain(EXTENDED_KINDS.map(|(kind, _)| kind)) {
+        for kind in KINDS {
             let object = ObjectDescriptor {
                 id: 100,
                 kind,

@@ -17,7 +17,7 @@ pub(super) const OF_PUBLIC: &str = "{pg_database_owner=UC/pg_database_owner,=U/p
 pub(super) const OF_SYSTEM_SCHEMAS: &str = "{postgres=UC/postgres,=U/postgres}";
 
 /// The system tables that list objects with an owner, each with the names of its owner column and its ACL column.
-const OWNED: [(&str, &str, &str); 9] = [
+const OWNED: [(&str, &str, &str); 12] = [
     ("pg_class", "relowner", "relacl"),
     ("pg_collation", "collowner", ""),
     ("pg_database", "datdba", "datacl"),
@@ -26,12 +26,11 @@ const OWNED: [(&str, &str, &str); 9] = [
     ("pg_namespace", "nspowner", "nspacl"),
     ("pg_operator", "oprowner", ""),
     ("pg_proc", "proowner", "proacl"),
+    ("pg_statistic_ext", "stxowner", ""),
+    ("pg_ts_config", "cfgowner", ""),
+    ("pg_ts_dict", "dictowner", ""),
     ("pg_type", "typowner", "typacl"),
 ];
-
-/// The same for the kinds of objects that need cluster version 2.
-const EXTENDED_OWNED: [(&str, &str, &str); 3] =
-    [("pg_statistic_ext", "stxowner", ""), ("pg_ts_config", "cfgowner", ""), ("pg_ts_dict", "dictowner", "")];
 
 /// Builds an array value whose elements are represented as text.
 pub fn array(texts: impl Iterator<Item = String>) -> Value {
@@ -53,7 +52,7 @@ pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> 
             row[acl] = shown(snapshot, protection.columns.get(&(row[number].as_i64()? as u32)));
         }
     }
-    let (_, owner, acl) = OWNED.iter().chain(&EXTENDED_OWNED).find(|(known, ..)| *known == name)?;
+    let (_, owner, acl) = OWNED.iter().find(|(known, ..)| *known == name)?;
     let (own, owner, acl) = (table.place("oid")?, table.place(owner)?, table.place(acl));
     let (element, forced) = (table.place("typelem"), table.place("relforcerowsecurity"));
     for row in table.rows_mut() {

@@ -47,7 +47,7 @@ pub enum Class {
 }
 
 /// Each class with its grammar object type and the command tag of its ALTER, in the order of `Class`.
-const CLASSES: [(Class, ObjectType, &str); 17] = [
+const CLASSES: [(Class, ObjectType, &str); 21] = [
     (Class::View, ObjectType::OBJECT_VIEW, "ALTER VIEW"),
     (Class::MaterializedView, ObjectType::OBJECT_MATVIEW, "ALTER MATERIALIZED VIEW"),
     (Class::Table, ObjectType::OBJECT_TABLE, "ALTER TABLE"),
@@ -65,10 +65,6 @@ const CLASSES: [(Class, ObjectType, &str); 17] = [
     (Class::Schema, ObjectType::OBJECT_SCHEMA, "ALTER SCHEMA"),
     (Class::Language, ObjectType::OBJECT_LANGUAGE, "ALTER LANGUAGE"),
     (Class::Database, ObjectType::OBJECT_DATABASE, "ALTER DATABASE"),
-];
-
-/// The rest of `Class`: the kinds of objects that need cluster version 2.
-const EXTENDED_CLASSES: [(Class, ObjectType, &str); 4] = [
     (Class::Statistics, ObjectType::OBJECT_STATISTIC_EXT, "ALTER STATISTICS"),
     (Class::TextSearchConfiguration, ObjectType::OBJECT_TSCONFIGURATION, "ALTER TEXT SEARCH CONFIGURATION"),
     (Class::TextSearchDictionary, ObjectType::OBJECT_TSDICTIONARY, "ALTER TEXT SEARCH DICTIONARY"),
@@ -76,13 +72,9 @@ const EXTENDED_CLASSES: [(Class, ObjectType, &str); 4] = [
 ];
 
 impl Class {
-    fn row(self) -> (Class, ObjectType, &'static str) {
-        CLASSES.get(self as usize).copied().unwrap_or_else(|| EXTENDED_CLASSES[self as usize - CLASSES.len()])
-    }
-
     /// Returns the command tag of ALTER for this kind of object, such as `ALTER VIEW`.
     pub fn alter_tag(self) -> &'static str {
-        self.row().2
+        CLASSES[self as usize].2
     }
 
     /// Returns the noun that messages use for the class, such as "materialized view".
@@ -92,13 +84,12 @@ impl Class {
     }
 
     pub(crate) fn object_type(self) -> ObjectType {
-        self.row().1
+        CLASSES[self as usize].1
     }
 
     fn of(object_type: ObjectType) -> Result<Self> {
         let known = CLASSES
             .iter()
-            .chain(&EXTENDED_CLASSES)
             .find(|(_, known, _)| *known == object_type)
             .map(|(class, ..)| *class);
         known.ok_or_else(|| not_yet("an owner or a privilege of this kind of object"))
@@ -350,6 +341,6 @@ mod tests {
 
     #[test]
     fn classes_stand_in_their_order() {
-        assert!(CLASSES.iter().chain(&EXTENDED_CLASSES).enumerate().all(|(at, (class, ..))| *class as usize == at));
+        assert!(CLASSES.iter().enumerate().all(|(at, (class, ..))| *class as usize == at));
     }
 }

@@ -49,8 +49,6 @@ const SUPPORTED: &[(O, Tags)] = &[
 /// The kinds of objects whose DDL statements FlareDB rejects as unsupported (0A000), with their command tags.
 const UNSUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_ACCESS_METHOD, tags!("ACCESS METHOD")),
-    (O::OBJECT_COLLATION, tags!("COLLATION")),
-    (O::OBJECT_CAST, tags!("CAST")),
     (O::OBJECT_CONVERSION, tags!("CONVERSION")),
     (O::OBJECT_EVENT_TRIGGER, tags!("EVENT TRIGGER")),
     (O::OBJECT_FDW, tags!("FOREIGN DATA WRAPPER")),
@@ -83,10 +81,9 @@ pub(super) fn of_definition(node: &Node) -> Result<Option<&'static str>> {
         Node::ImportForeignSchemaStmt(_) => Some("IMPORT FOREIGN SCHEMA"),
         Node::SecLabelStmt(_) => Some("SECURITY LABEL"),
         Node::LoadStmt(_) => Some("LOAD"),
-        _ if let Some(tag) = tag(SUPPORTED) => return Ok(Some(tag)),
         _ => tag(UNSUPPORTED),
     };
-    missing.map_or(Ok(None), |name| Err(not_yet(name)))
+    missing.map_or_else(|| Ok(tag(SUPPORTED)), |name| Err(not_yet(name)))
 }
 
 /// Returns the kind of object that an `ALTER … RENAME` names after ALTER. For example, for ALTER TABLE … RENAME COLUMN
