@@ -1,8 +1,9 @@
-//! `pgcrypto`: digests, bcrypt password hashes, random bytes, block ciphers, and OpenPGP messages with a password. The
+//! `pgcrypto`: digests, password hashes, random bytes, block ciphers, and OpenPGP messages with a password. The
 //! functions for public keys fail with 0A000.
 
 mod armor;
 mod cipher;
+mod md5_crypt;
 mod pgp;
 
 use base64::{
@@ -99,16 +100,24 @@ fn random(count: i32) -> Result<Value> {
     Ok(Value::Bytea(bytes))
 }
 
+fn random_bytes<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes).expect("the system gives random bytes");
+    bytes
+}
+
 fn letters() -> GeneralPurpose {
     GeneralPurpose::new(&BCRYPT, NO_PAD)
 }
 
-/// `gen_salt`. Only bcrypt salts are supported.
+/// `gen_salt`. Fails with 0A000 for the types that are based on DES.
 fn salt(kind: &str, rounds: Option<i32>) -> Result<Value> {
     let (usual, least, most) = ROUNDS;
     match kind.to_ascii_lowercase().as_str() {
         "bf" => {}
-        "des" | "md5" | "xdes" => return Err(not_yet(&format!("gen_salt of type {kind}"))),
+        "md5" if rounds.is_some_and(|rounds| !matches!(rounds, 0 | 1000)) => return Err(invalid("gen_salt: Incorrect number of rounds")),
+        "md5" => return Ok(Value::Text(md5_crypt::salt(random_bytes()))),
+        "des" | "xdes" => return Err(not_yet(&format!("gen_salt of type {kind}"))),
         _ => return Err(invalid("gen_salt: Unknown salt algorithm")),
     }
     // 0 means the default cost.
@@ -116,18 +125,19 @@ fn salt(kind: &str, rounds: Option<i32>) -> Result<Value> {
     if !(least..=most).contains(&rounds) {
         return Err(invalid("gen_salt: Incorrect number of rounds"));
     }
-    let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).expect("the system gives random bytes");
-    Ok(Value::Text(format!("$2a${rounds:02}${}", letters().encode(bytes))))
+    Ok(Value::Text(format!("$2a${rounds:02}${}", letters().encode(random_bytes::<16>()))))
 }
 
 /// `crypt`: hashes a password. `salt` is a salt, or an existing hash, which begins with its salt.
 fn crypt(password: &str, salt: &str) -> Result<Value> {
+    if let Some(setting) = salt.strip_prefix(md5_crypt::PREFIX) {
+        return Ok(Value::Text(md5_crypt::hash(password.as_bytes(), setting)));
+    }
     let mut parts = salt.split('$').skip(1);
     match parts.next() {
         Some("2a") => {}
-        Some("2x" | "1") => return Err(not_yet("crypt with such a salt")),
-        None if salt.len() >= 2 => return Err(not_yet("crypt with such a salt")),
+        Some("2x") => return Err(not_yet("crypt with a salt of the type $2x$")),
+        None if salt.len() >= 2 => return Err(not_yet("crypt with a salt of the type des or xdes")),
         _ => return Err(invalid("invalid salt")),
     }
     let rounds = parts.next().filter(|rounds| rounds.len() == 2).and_then(|rounds| rounds.parse::<u32>().ok());

@@ -1,17 +1,16 @@
-//! The block ciphers AES and Blowfish with their modes of operation, and the functions `encrypt` and `decrypt`.
+//! The block ciphers with their modes of operation, and the functions `encrypt` and `decrypt`.
 
 use aes::{
     Aes128, Aes192, Aes256,
     cipher::{Block, BlockCipherDecrypt, BlockCipherEncrypt, KeyInit},
 };
 use blowfish::Blowfish;
+use cast5::Cast5;
+use des::{Des, TdesEde3};
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::Value;
 
-use crate::{
-    extensions::{bytes, invalid, text},
-    parse::parsed::not_yet,
-};
+use crate::extensions::{bytes, invalid, text};
 
 /// Returns the error 39000, with which pgcrypto reports bad keys and data.
 pub(super) fn failure(message: impl Into<String>) -> Error {
@@ -70,6 +69,17 @@ impl Cipher {
             0..4 => Self::new::<Blowfish>(&key.repeat(4)),
             length => Self::new::<Blowfish>(&key[..length.min(56)]),
         }
+    }
+
+    /// Creates Triple DES. The key is padded with zeros or cut to 192 bits.
+    pub(super) fn triple_des(key: &[u8]) -> Result<Self> {
+        Self::new::<TdesEde3>(&fitted(key, 24))
+    }
+
+    /// Creates CAST5 with at most 128 bits of `key`.
+    pub(super) fn cast5(key: &[u8]) -> Result<Self> {
+        // The library requires five bytes. The key schedule pads the key with zeros.
+        Self::new::<Cast5>(&fitted(key, key.len().clamp(5, 16)))
     }
 
     /// Applies cipher feedback mode in place. The data may have any length.
@@ -134,7 +144,9 @@ pub(super) fn run(function: &str, direction: Direction, arguments: &[Value]) -> 
     let cipher = match (algorithm, mode) {
         ("aes" | "rijndael", "cbc" | "ecb") => Cipher::aes(key)?,
         ("bf" | "blowfish", "cbc" | "ecb" | "cfb") => Cipher::blowfish(key)?,
-        ("des" | "3des" | "des3" | "cast5", "cbc" | "ecb") => return Err(not_yet(&format!("the cipher {algorithm}"))),
+        ("3des" | "des3", "cbc" | "ecb") => Cipher::triple_des(key)?,
+        ("des", "cbc" | "ecb") => Cipher::new::<Des>(&fitted(key, 8))?,
+        ("cast5", "cbc" | "ecb") => Cipher::cast5(key)?,
         _ => return Err(invalid(format!("Cannot use \"{written}\": No such cipher algorithm"))),
     };
     if mode == "cfb" {

@@ -106,20 +106,23 @@ impl Options {
     }
 }
 
-/// Returns the key length of a cipher. Fails with 0A000 for Triple DES and CAST5.
+/// Returns the key length of a cipher.
 fn key_bytes(cipher: u8) -> Result<usize> {
     match cipher {
-        4 | 7 => Ok(16),
-        8 => Ok(24),
+        3 | 4 | 7 => Ok(16),
+        2 | 8 => Ok(24),
         9 => Ok(32),
-        2 => Err(not_yet("the cipher 3des")),
-        3 => Err(not_yet("the cipher cast5")),
         _ => Err(corrupt()),
     }
 }
 
 fn cipher_of(cipher: u8, key: &[u8]) -> Result<Cipher> {
-    if cipher == 4 { Cipher::blowfish(key) } else { Cipher::aes(key) }
+    match cipher {
+        2 => Cipher::triple_des(key),
+        3 => Cipher::cast5(key),
+        4 => Cipher::blowfish(key),
+        _ => Cipher::aes(key),
+    }
 }
 
 /// Returns the number of bytes that an iterated key derivation hashes, from its one-byte code (section 3.7.1.3).
