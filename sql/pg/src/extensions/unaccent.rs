@@ -1,5 +1,5 @@
 //! The extension `unaccent`, which removes accents from letters. Full-text search uses its dictionary through
-//! `functions::filtering_dictionaries`.
+//! `functions::text_search`.
 
 use rupg_catalog::TsDictionary;
 use rupg_common::Result;

@@ -495,7 +495,7 @@ pub(crate) fn call(
     let value = match replacement(oid) {
         Some(Implementation::Text(_) | Implementation::Caseless) if is_c => newer()?,
         Some(Implementation::MatchArray) => match_array(call, arguments, is_c)?,
-        Some(Implementation::TextSearch) => super::filtering_dictionaries::call(oid, call, arguments)?,
+        Some(Implementation::TextSearch) => super::text_search::call(oid, call, arguments)?,
         Some(Implementation::TextTokens) => return text_search::tokens(oid, call, arguments),
         Some(Implementation::Regex) => return unchanged(),
         Some(Implementation::Set(run)) => return run(arguments),

@@ -5,7 +5,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_func::Session;
 use rupg_types::{Value, oid};
 
-use crate::{functions::filtering_dictionaries, parse::parsed::not_yet};
+use crate::{functions::text_search, parse::parsed::not_yet};
 
 /// The `pg_proc.oid` of built-in trigger functions, and of functions that they call.
 const SUPPRESS_REDUNDANT_UPDATES: u32 = 1291;
@@ -81,6 +81,6 @@ fn with_vector(session: &dyn Session, call: &TriggerCall<'_>, mut row: Vec<Value
     let args = &[oid::REGCONFIG, oid::TEXT];
     let of_kernel = rupg_func::Call { session, args, ret: oid::TSVECTOR, variadic: false, want: None };
     row[place(vector, &[oid::TSVECTOR], "tsvector")?] =
-        filtering_dictionaries::call(TO_TSVECTOR, &of_kernel, &[language, Value::Text(document)])?;
+        text_search::call(TO_TSVECTOR, &of_kernel, &[language, Value::Text(document)])?;
     Ok(row)
 }

@@ -1,22 +1,24 @@
-//! Text search with configurations that use a dictionary of the template `unaccent`. Such a *filtering dictionary*
-//! passes a changed word on to the next dictionary (manual, 12.6), which the rupg library cannot do.
+//! The text search functions that the rupg library cannot run: `ts_headline`, and those under a configuration with a
+//! dictionary of the template `unaccent`. Such a *filtering dictionary* passes a changed word on to the next dictionary
+//! (manual, 12.6).
 //!
-//! The parser, the other dictionaries and the syntax of queries are still rupg's. Configurations without a filtering
-//! dictionary never get here.
+//! The parser, the other dictionaries and the syntax of queries are still rupg's.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod headline;
+
+use std::collections::BTreeMap;
 
 use rupg_analyze::tsdict::{self, Dictionary};
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin;
 use rupg_types::{
-    Array, JsonItem, JsonToken, JsonTree, Lexeme, QueryItem, TSQUERY_AND, TSQUERY_NOT, TSQUERY_OR, TSQUERY_PHRASE,
+    Array, JsonItem, JsonToken, JsonTree, Lexeme, TSQUERY_AND, TSQUERY_PHRASE,
     TSVECTOR_MAX_DATA, TSVECTOR_MAX_POSITIONS, TSVECTOR_MAX_WORD, TsQueryMode, TsQueryPush, TypeError, Value,
     limit_position, oid,
 };
 
-use crate::{compat::text_search, extensions::unaccent};
+use crate::{compat::text_search::{self, Input}, extensions::unaccent};
 
 /// The `pg_proc.oid` of `get_current_ts_config`, `ts_parse(oid, text)`, `ts_lexize` and `tsvector @@ tsquery`.
 const CURRENT_CONFIGURATION: u32 = 3759;
@@ -30,11 +32,12 @@ const SIMPLE: u32 = 3748;
 
 /// Runs a function for which [`text_search::input_of`] returns a value, with any configuration or dictionary.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let catalog = call.session.catalog().filter(|catalog| catalog.ts_dictionaries().any(unaccent::is_dictionary));
-    let Some((catalog, row)) = catalog.zip(builtin::proc_by_oid(function)) else {
+    let (catalog, is_headline) = (call.session.catalog(), text_search::input_of(function) == Some(Input::Headline));
+    let has_filters = catalog.is_some_and(|catalog| catalog.ts_dictionaries().any(unaccent::is_dictionary));
+    let Some(row) = builtin::proc_by_oid(function).filter(|_| has_filters || is_headline) else {
         return text_search::call(function, call, arguments);
     };
-    let is_filter = |dictionary: u32| catalog.ts_dictionary(dictionary).is_some_and(unaccent::is_dictionary);
+    let is_filter = |oid: u32| catalog.and_then(|all| all.ts_dictionary(oid)).is_some_and(unaccent::is_dictionary);
     let is_given = row.argtypes.first() == Some(&oid::REGCONFIG);
     let configuration = match arguments {
         [Value::Oid(dictionary), Value::Text(word)] if function == LEXIZE && is_filter(*dictionary) => {
@@ -47,15 +50,18 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
         [first, ..] if is_given => first.as_oid(),
         _ => built_in(CURRENT_CONFIGURATION, call, &[])?.as_oid(),
     };
-    let mappings = configuration.map(|oid| tsdict::mappings(Some(catalog), oid)).unwrap_or_default();
-    if !mappings.iter().any(|mapping| is_filter(mapping.dict)) {
+    let mappings = configuration.map(|oid| tsdict::mappings(catalog, oid)).unwrap_or_default();
+    if !is_headline && !mappings.iter().any(|mapping| is_filter(mapping.dict)) {
         return text_search::call(function, call, arguments);
     }
     let mut search = Search { call, dictionaries: BTreeMap::new() };
     for mapping in mappings {
         let stemmer =
-            if is_filter(mapping.dict) { None } else { Some(tsdict::dictionary(Some(catalog), mapping.dict)?) };
+            if is_filter(mapping.dict) { None } else { Some(tsdict::dictionary(catalog, mapping.dict)?) };
         search.dictionaries.entry(mapping.token).or_default().push(stemmer);
+    }
+    if is_headline {
+        return search.headline(arguments.get(usize::from(is_given)..).unwrap_or_default(), row.rettype);
     }
     text_search::with_folded(function, call, arguments, &|arguments| {
         search.run(row.name, arguments.get(usize::from(is_given)..).unwrap_or_default(), row.rettype)
@@ -76,14 +82,6 @@ fn with_simple(name: &str, result: u32, call: &Call<'_>, arguments: &[Value]) ->
             && row.argtypes.get(1) == document.filter(|of| matches!(**of, oid::JSON | oid::JSONB)).or(Some(&oid::TEXT))
     });
     built_in(form.map_or(0, |row| row.oid), call, &[&[Value::Oid(SIMPLE)][..], arguments].concat())
-}
-
-/// A word of a document that a dictionary has recognised.
-struct Word {
-    /// The word as the parser found it.
-    token: String,
-    /// Its normal form; `None` for a stop word.
-    lexeme: Option<String>,
 }
 
 /// One call of a text search function, with its configuration.
@@ -109,10 +107,6 @@ impl Search<'_> {
                 let kinds = json_parts(&filter.as_str().unwrap_or_default().to_ascii_lowercase(), &["string"])?;
                 self.vector(&self.parts(text, &Vec::from_iter(kinds.iter().map(String::as_str)))?)
             }
-            ("ts_headline", [document, Value::TsQuery(query), options @ ..]) => {
-                let query = Value::TsQuery(self.surface_query(&self.parts(text, &["string"])?, query)?);
-                with_simple(name, result, self.call, &[&[document.clone(), query][..], options].concat())
-            }
             ("ts_match_tq" | "ts_match_tt", [_, query]) => {
                 let query = match query {
                     Value::Text(words) => self.query(words, TsQueryMode::Plain, TSQUERY_AND)?,
@@ -130,30 +124,34 @@ impl Search<'_> {
         if is_json { json_parts(document, kinds) } else { Ok(vec![document.to_owned()]) }
     }
 
-    /// Returns the words of a text that take a position.
-    fn words(&self, text: &str) -> Result<Vec<Word>> {
-        let parse = rupg_func::set_kernel(PARSE).ok_or_else(|| Error::internal("ts_parse has no body"))?;
-        let mut words = Vec::new();
-        for row in parse(self.call, &[Value::Oid(PARSER), Value::text(text)])? {
-            let [Value::Int4(kind), Value::Text(token)] = &row[..] else { continue };
-            if token.len() > TSVECTOR_MAX_WORD {
-                let notice = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "word is too long to be indexed");
-                let detail = format!("Words longer than {TSVECTOR_MAX_WORD} characters are ignored.");
-                self.call.session.warn(notice.with_detail(detail).as_notice());
-                continue;
-            }
-            let mut word = token.clone();
-            let lexemes = self.dictionaries.get(kind).into_iter().flatten().find_map(|dictionary| match dictionary {
-                Some(dictionary) => dictionary.lexize(&word),
-                None => {
-                    word = unaccent::unaccent(&word);
-                    None
-                }
-            });
-            let fits = |lexeme: &String| lexeme.len() <= TSVECTOR_MAX_WORD;
-            words.extend(lexemes.map(|mut lexemes| Word { token: token.clone(), lexeme: lexemes.pop().filter(fits) }));
+    /// Returns the type and the text of each token of a text. Tokens that are too long are left out, with a notice.
+    fn tokens(&self, text: &str) -> Result<Vec<(i32, String)>> {
+        let mut tokens = text_search::split(PARSE, self.call, &Value::Oid(PARSER), text)?;
+        for _ in tokens.extract_if(.., |(_, token)| token.len() > TSVECTOR_MAX_WORD) {
+            let notice = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "word is too long to be indexed");
+            let detail = format!("Words longer than {TSVECTOR_MAX_WORD} characters are ignored.");
+            self.call.session.warn(notice.with_detail(detail).as_notice());
         }
-        Ok(words)
+        Ok(tokens)
+    }
+
+    /// Returns the normal form of a token of this type: `None` if no dictionary knows it, and `Some(None)` for a stop
+    /// word.
+    fn lexize(&self, kind: i32, token: &str) -> Option<Option<String>> {
+        let mut word = token.to_owned();
+        let mut lexemes = self.dictionaries.get(&kind)?.iter().find_map(|dictionary| match dictionary {
+            Some(dictionary) => dictionary.lexize(&word),
+            None => {
+                word = unaccent::unaccent(&word);
+                None
+            }
+        })?;
+        Some(lexemes.pop().filter(|lexeme| lexeme.len() <= TSVECTOR_MAX_WORD))
+    }
+
+    /// Returns the normal form of each word of a text that takes a position; `None` for a stop word.
+    fn words(&self, text: &str) -> Result<Vec<Option<String>>> {
+        Ok(self.tokens(text)?.iter().filter_map(|(kind, token)| self.lexize(*kind, token)).collect())
     }
 
     /// Builds the `tsvector` of some texts. A position is skipped between two texts, so that no phrase spans them.
@@ -161,10 +159,10 @@ impl Search<'_> {
         let (mut all, mut position) = (BTreeMap::<String, Vec<u16>>::new(), 0_i32);
         for part in parts {
             let words = self.words(part)?;
-            let gap = i32::from(words.iter().any(|word| word.lexeme.is_some()));
+            let gap = i32::from(words.iter().any(Option::is_some));
             for word in words {
                 position = position.saturating_add(1);
-                let Some(lexeme) = word.lexeme else { continue };
+                let Some(lexeme) = word else { continue };
                 let (positions, limited) = (all.entry(lexeme).or_default(), limit_position(position));
                 if positions.len() < TSVECTOR_MAX_POSITIONS - 1 && positions.last() != Some(&limited) {
                     positions.push(limited);
@@ -193,7 +191,7 @@ impl Search<'_> {
          -> std::result::Result<(), TypeError> {
             let words = self.words(operand).map_err(|error| failure = Some(error)).unwrap_or_default();
             // Only the stop words between two lexemes count, for the distance of a phrase.
-            let mut lexemes = Vec::from_iter(words.into_iter().map(|word| word.lexeme).skip_while(Option::is_none));
+            let mut lexemes = Vec::from_iter(words.into_iter().skip_while(Option::is_none));
             while lexemes.pop_if(|lexeme| lexeme.is_none()).is_some() {}
             if lexemes.is_empty() {
                 push.stop();
@@ -216,48 +214,6 @@ impl Search<'_> {
         };
         notice.into_iter().for_each(|text| self.call.session.warn(Error::new(SqlState::SUCCESSFUL_COMPLETION, text)));
         failure.map_or(Ok(Value::TsQuery(items)), Err)
-    }
-
-    /// Returns a query that matches the same words of a document under the configuration `simple` as `query` does under
-    /// this one. With it, the rupg library can compute the headline.
-    fn surface_query(&self, parts: &[String], query: &[QueryItem]) -> Result<Vec<QueryItem>> {
-        let mut spellings = BTreeSet::new();
-        for part in parts {
-            let words = self.words(part)?.into_iter();
-            spellings.extend(words.filter_map(|word| Some((word.lexeme?, word.token.to_ascii_lowercase()))));
-        }
-        let mut items = Vec::new();
-        substitute(query, &spellings, &mut items);
-        Ok(items)
-    }
-}
-
-/// Appends `query`, with each operand replaced by the alternatives among its spellings. An operator is followed by its
-/// right operand, and holds the offset of its left one.
-fn substitute(query: &[QueryItem], spellings: &BTreeSet<(String, String)>, items: &mut Vec<QueryItem>) {
-    match query {
-        [] => {}
-        [QueryItem::Operand { word, weight, prefix }, ..] => {
-            let matching =
-                spellings.iter().filter(|(lexeme, _)| lexeme == word || (*prefix && lexeme.starts_with(word)));
-            let mut tokens = Vec::from_iter(matching.map(|(_, token)| token.clone()));
-            let operand = |word: String| QueryItem::Operand { word, weight: *weight, prefix: false };
-            // No token is a blank, so that operand matches nothing.
-            let last = tokens.pop().unwrap_or_else(|| " ".to_owned());
-            for token in tokens {
-                items.extend([QueryItem::Operator { op: TSQUERY_OR, distance: 0, left: 2 }, operand(token)]);
-            }
-            items.push(operand(last));
-        }
-        [operator @ QueryItem::Operator { op, distance, left }, right @ ..] => {
-            let at = items.len();
-            items.push(operator.clone());
-            substitute(right, spellings, items);
-            if *op != TSQUERY_NOT {
-                items[at] = QueryItem::Operator { op: *op, distance: *distance, left: (items.len() - at) as u32 };
-                substitute(query.get(*left as usize..).unwrap_or_default(), spellings, items);
-            }
-        }
     }
 }
 
