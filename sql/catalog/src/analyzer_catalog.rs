@@ -48,13 +48,6 @@ fn spoken_kind(word: &str) -> Option<ObjectKind> {
 /// The kinds of objects that text search functions look up at run time.
 pub(crate) const TEXT_SEARCH: [ObjectKind; 2] = [ObjectKind::TextSearchConfiguration, ObjectKind::TextSearchDictionary];
 
-/// Returns whether an SQL word may name a function, a type or a table that looks up text search objects at run time.
-fn is_text_search(word: &str) -> bool {
-    ["tsvector", "tsquery", "regconfig", "regdictionary", "_ts_"].iter().any(|part| word.contains(part))
-        || word.starts_with("ts_")
-        || word == "unaccent"
-}
-
 /// Collects the parts of a catalog snapshot that a statement needs.
 struct RequestedObjects<'a> {
     snapshot: &'a CatalogSnapshot,
@@ -85,7 +78,7 @@ struct RequestedObjects<'a> {
 /// statement may reference.
 pub fn of(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut wanted = RequestedObjects::new(sql, snapshot);
-    wanted.casts();
+    wanted.unnamed();
     wanted.follow();
     wanted.names()
 }
@@ -110,7 +103,7 @@ pub fn for_routines(
 ) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut wanted = RequestedObjects { texts: texts.to_vec(), ..RequestedObjects::new("", snapshot) };
     callers.object_ids().into_iter().for_each(|id| wanted.by_id(id));
-    wanted.casts();
+    wanted.unnamed();
     // Also add the tables of the catalog `callers`. A function argument, or a trigger's OLD and NEW, may have the row
     // type of such a table.
     callers.tables().filter_map(|oid| snapshot.by_id(pg::oids::id_of(oid)?)).for_each(|table| wanted.one(table));
@@ -230,7 +223,7 @@ pub fn for_expression(text: &str, owner: u32, snapshot: &CatalogSnapshot) -> Sql
     let mut wanted = RequestedObjects { runs: false, ..RequestedObjects::new(text, snapshot) };
     snapshot.by_id(owner).into_iter().for_each(|table| wanted.one(table));
     wanted.by_id(owner);
-    wanted.casts();
+    wanted.unnamed();
     wanted.follow();
     wanted.names()
 }
@@ -246,7 +239,7 @@ pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<An
     // In a COMMENT statement, the quoted comment text references no objects, so do not search it for names.
     let text = sql.split_once('\'').filter(|(head, _)| is_comment(sql) && head.matches('"').count() % 2 == 0);
     let mut wanted = RequestedObjects::defining(text.map_or(sql, |(head, _)| head), snapshot);
-    wanted.casts();
+    wanted.unnamed();
     wanted.follow();
     wanted.names()
 }
@@ -260,7 +253,7 @@ pub fn for_change(statement: &pg::ParsedStatement, snapshot: &CatalogSnapshot) -
     let named = named.filter(|object| object.kind != ObjectKind::Schema && names_object(text, &words, object));
     let changed = with_users(named.map(|object| object.id), snapshot);
     changed.iter().for_each(|id| wanted.by_id(*id));
-    wanted.casts();
+    wanted.unnamed();
     wanted.sequences.extend(changed.iter().filter(|id| snapshot.sequence(**id).is_some()));
     changed.iter().flat_map(|id| tables_using(snapshot, *id)).for_each(|table| wanted.table(table));
     wanted.follow();
@@ -334,9 +327,12 @@ impl<'a> RequestedObjects<'a> {
         }
     }
 
-    /// Adds all casts, because a statement uses them without naming them.
-    fn casts(&mut self) {
-        self.snapshot.of_kind(ObjectKind::Cast).for_each(|cast| self.object(cast));
+    /// Adds the objects that a statement can use without naming them: casts, and text search objects, which a setting or
+    /// a column may name.
+    fn unnamed(&mut self) {
+        let snapshot = self.snapshot;
+        let all = TEXT_SEARCH.into_iter().chain([ObjectKind::Cast]).flat_map(|kind| snapshot.of_kind(kind));
+        all.for_each(|object| self.object(object));
     }
 
     /// Collects the objects, such as views, that depend on any table collected so far.
@@ -469,10 +465,6 @@ impl<'a> RequestedObjects<'a> {
         }
         let spoken = words.iter().filter_map(|word| spoken_kind(word)).flat_map(|kind| snapshot.of_kind(kind));
         spoken.for_each(|object| self.object(object));
-        let mut text_search = TEXT_SEARCH.into_iter().flat_map(|kind| snapshot.of_kind(kind)).peekable();
-        if text_search.peek().is_some() && (text.contains("@@") || words.iter().any(|word| is_text_search(word))) {
-            text_search.for_each(|object| self.object(object));
-        }
     }
 
     /// Collects the triggers and rules of all tables and views collected so far.

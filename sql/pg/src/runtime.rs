@@ -94,7 +94,10 @@ pub(crate) trait ValueStream: Send {
 }
 
 fn no_functions() -> Error {
-    Error::new(SqlState::FEATURE_NOT_SUPPORTED, "a function of a user in this place is not supported yet")
+    Error::new(
+        SqlState::FEATURE_NOT_SUPPORTED,
+        "a call of a user-defined function in a constant of a definition is not supported yet",
+    )
 }
 
 /// Returns whether a value of this type may contain a date or time: true for date/time, range and composite types, and
@@ -261,7 +264,9 @@ impl<'a> Runtime<'a> {
     pub(crate) fn check_function_settings(&self, config: &[String]) -> Result<()> {
         let mut settings = config.iter().filter_map(|setting| setting.split_once('='));
         match settings.find(|(name, _)| VALUE_SETTINGS.contains(name) && self.host.statements().is_none()) {
-            Some((name, _)) => Err(not_yet(&format!("a function with SET {name} in this place"))),
+            Some((name, _)) => {
+                Err(not_yet(&format!("a function with SET {name} in an index, a constraint or a domain")))
+            }
             None => Ok(()),
         }
     }

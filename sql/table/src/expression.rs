@@ -111,7 +111,8 @@ fn select(text: &str, table: &TableDescriptor) -> String {
 
 fn result_type(statement: &Statement) -> SqlResult<ColumnType> {
     let (oid, type_mod) = statement.columns().first().map(|column| (column.oid, column.type_mod)).unwrap_or_default();
-    let pg_type = PgType::from_oid(oid).ok_or_else(|| SqlError::unsupported("an expression of this type"))?;
+    let pg_type = PgType::from_oid(oid)
+        .ok_or_else(|| SqlError::unsupported(format!("a stored expression of type {}", pg::types::shown(oid))))?;
     Ok(ColumnType { pg_type, type_mod })
 }
 

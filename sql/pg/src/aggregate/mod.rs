@@ -93,7 +93,7 @@ impl AggregateFunction {
         let sort_keys =
             Vec::from_iter(items.iter().map(|item| (item.target, SortOrder::new(call.args[item.target].ty, item))));
         if !sort_keys.iter().all(|(_, order)| order.is_encodable()) {
-            return Err(not_yet("ORDER BY with such an operator in an aggregate"));
+            return Err(not_yet("ORDER BY … USING a user-defined operator in an aggregate"));
         }
         Ok(AggregateFunction {
             initial: State::new(call, result, &sort_keys, is_moving, runtime)?,

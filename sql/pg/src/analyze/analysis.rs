@@ -11,7 +11,7 @@ use rupg_types::{Value, oid};
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     analyze::{binding::BoundRules, compat::column_privileges, privileges, privileges::Authorship, row_security},
-    compat::{column_definitions, function_alias, group_keys, pg15, row_domains, wait_policy},
+    compat::{column_definitions, function_alias, group_keys, merge_target, pg15, row_domains, wait_policy},
     extensions::base_type,
     functions::{collations, overrides},
     oids::VIEWS,
@@ -45,7 +45,11 @@ fn has_rules(names: &AnalyzerCatalog) -> bool {
 fn check_rules(node: &mut Node, runtime: &Runtime<'_>) -> Result<()> {
     let merges = matches!(node, Node::MergeStmt(_));
     if merges || rupg_analyze::query_rewrite(node, runtime)?.is_some() {
-        return Err(not_yet("such a change where tables have rules"));
+        return Err(not_yet(if merges {
+            "MERGE of tables with rules"
+        } else {
+            "a write inside WITH or a function to a table with rules"
+        }));
     }
     let mut inner = Vec::new();
     in_lists::children(node, &mut inner);
@@ -179,17 +183,15 @@ impl Statement {
         if let Some((corrected, edits)) = parsed.corrected(declared, || Runtime::naming(facts, &names))? {
             return Self::new(&corrected, names, declared, extended, facts).map_err(|error| edits.locate(error));
         }
-        if let Some(cast) = names.with_casts(parsed, &Params { types: declared.to_vec(), variable: extended }, facts)? {
-            return Self::new(&cast.parsed, names, declared, extended, facts).map_err(|error| cast.locate(error));
+        let parameters = Params { types: declared.to_vec(), variable: extended };
+        if let Some((written, edits)) = names.with_casts(parsed, &parameters, facts)? {
+            return Self::new(&written, names, declared, extended, facts).map_err(|error| edits.locate(error));
         }
         parsed.later_syntax.clone().filter(|_| facts.user.authority.is_some()).map_or(Ok(()), Err)?;
         let (mut node, names) = said(parsed, names)?;
 
-        if let Node::MergeStmt(merge) = &*node
-            && merge.withClause.as_ref().is_some_and(|with| with.recursive)
-        {
-            let message = "WITH RECURSIVE is not supported for MERGE statement";
-            return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+        if let Node::MergeStmt(merge) = &*node {
+            merge_target::check(merge, &Runtime::naming(facts, &names))?;
         }
         if has_rules(&names) {
             check_rules(node.to_mut(), &Runtime::naming(facts, &names))?;
@@ -200,7 +202,6 @@ impl Statement {
         if declared.contains(&oid::VOID) {
             drop_void_arguments(node.to_mut(), declared);
         }
-        let parameters = Params { types: declared.to_vec(), variable: extended };
         loop {
             let analysed = Self::analysed(parsed, &names, facts, declared, &Authorship::User, |runtime| {
                 let mut query = rupg_analyze::analyze(&node, runtime, &parameters)?;
@@ -234,13 +235,13 @@ impl Statement {
         if let Some((corrected, edits)) = parsed.corrected(declared, || Runtime::naming(facts, &names))? {
             return Self::by_rules(&corrected, names, declared, extended, facts).map_err(|error| edits.locate(error));
         }
-        if let Some(cast) = names.with_casts(parsed, &Params { types: declared.to_vec(), variable: extended }, facts)? {
-            return Self::by_rules(&cast.parsed, names, declared, extended, facts).map_err(|error| cast.locate(error));
+        let parameters = Params { types: declared.to_vec(), variable: extended };
+        if let Some((written, edits)) = names.with_casts(parsed, &parameters, facts)? {
+            return Self::by_rules(&written, names, declared, extended, facts).map_err(|error| edits.locate(error));
         }
         let (node, names) = said(parsed, names)?;
         let rules = BoundRules::new(parsed.source().0, &names, facts)?;
         let products = rules.rewrite(&node).map_err(pg15::worded)?;
-        let parameters = Params { types: declared.to_vec(), variable: extended };
         let statement = |product: &rupg_analyze::Product| {
             let query = rules.analyse(|runtime| rupg_analyze::analyze_product(product, runtime, &parameters));
             let mut query = query.map_err(pg15::worded)?;

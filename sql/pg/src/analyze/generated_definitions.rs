@@ -1,7 +1,7 @@
 //! The objects whose stored statements are generated from the analyser's catalog, not kept as the user wrote them:
 //! casts, statistics objects, and text search configurations and dictionaries.
 
-use rupg_analyze::{Env, Params};
+use rupg_analyze::Env;
 use rupg_catalog::{Catalog, PG_CAST, PG_STATISTIC_EXT, PG_TS_CONFIG, PG_TS_DICT};
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::Node;
@@ -51,9 +51,6 @@ impl AnalyzerCatalog {
         parsed: &ParsedStatement,
         facts: &SessionSnapshot,
     ) -> Result<Option<Vec<Error>>> {
-        if let Some(written) = self.with_casts(parsed, &Params::default(), facts)? {
-            return self.run(&written.parsed, facts).map(Some).map_err(|error| written.locate(error));
-        }
         if matches!(&parsed.node, Node::CreateStatsStmt(create) if create.defnames.is_empty()) {
             return Err(Error::new(SqlState::SYNTAX_ERROR, "CREATE STATISTICS requires a name"));
         }

@@ -23,7 +23,7 @@ use rupg_types::oid;
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     analyze::generated_definitions::identity,
-    compat::{pg15, source},
+    compat::pg15,
     extensions, oids,
     oids::{MAX_OBJECTS, OWNER, VIEWS, object_of, table_of},
     parse::parsed::{ParsedStatement, parse, quoted},
@@ -542,6 +542,9 @@ impl AnalyzerCatalog {
         if let Some((corrected, edits)) = parsed.corrected(&[], || Runtime::naming(facts, self))? {
             return self.run(&corrected, facts).map_err(|error| edits.locate(error));
         }
+        if let Some((written, edits)) = self.with_casts(parsed, &rupg_analyze::Params::default(), facts)? {
+            return self.run(&written, facts).map_err(|error| edits.locate(error));
+        }
         if let Some(notices) = self.run_beside_rupg(parsed, facts)? {
             return Ok(notices);
         }
@@ -604,7 +607,8 @@ impl AnalyzerCatalog {
         let mut again = CreateFunctionStmt { replace: true, ..create.clone() };
         let is_made = |function: &&Function| function.body.as_ref().is_some_and(|body| body.text == parsed.text());
         let function = made.catalog().functions().find(is_made).filter(|function| function.lang == oids::SQL);
-        let corrected = function.and_then(|function| source::sql_body(function, &runtime));
+        let corrected =
+            function.map(|function| super::sql_body::validated_source(function, &runtime)).transpose()?.flatten();
         for option in again.options.iter_mut().flatten() {
             if let (Node::DefElem(option), Some(body)) = (option, &corrected)
                 && option.defname.as_deref() == Some("as")

@@ -1,8 +1,9 @@
 //! The body of an SQL-language function: its statements, and their analysis for the argument types of a call.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 
 use rupg_analyze::{Env, Query, Script};
+use rupg_catalog::Function;
 use rupg_common::{Error, Result};
 use rupg_sql::{Lexer, nodes::Node, token};
 use rupg_types::Value;
@@ -10,6 +11,8 @@ use rupg_types::Value;
 use crate::{
     Statement,
     analyze::{
+        binding::source::parse_tree,
+        casts::probe::Subject,
         compat::{column_privileges, utility_parameters},
         objects::is_sorted_cast,
         privileges::Authorship,
@@ -37,23 +40,78 @@ impl SqlBody {
         Ok(SqlBody { function, script, has_time_literal: Cell::new(false) })
     }
 
+    /// Returns the body with the user-defined casts written into its statement number `at`; `None` if that needs none.
+    fn with_casts(&self, at: usize, types: &[u32], runtime: &Runtime<'_>) -> Result<Option<Script>> {
+        if self.script.src().is_empty() || !runtime.shared_names()?.applies_casts(runtime) {
+            return Ok(None);
+        }
+        let copy = RefCell::new(script(runtime, self.function)?);
+        let Some(text) = statement_with_casts(&copy, (self.function, at), types, runtime)? else { return Ok(None) };
+        let mut copy = copy.into_inner();
+        copy.statements[at].0 = parse_tree(&text)?;
+        Ok(Some(copy))
+    }
+
     /// Analyses the body's statement number `at` for these argument types. Fails with 42501 if a privilege is missing.
     pub(crate) fn analyse(&self, at: usize, types: &[u32], runtime: &Runtime<'_>) -> Result<Statement> {
         let (types, collation) = declared_types(self.function, types, runtime)?;
         runtime.has_read_time.set(false);
-        let query = self.script.analyze(runtime, types, at).or_else(|error| match is_sorted_cast(&error) {
+        let written = self.with_casts(at, types, runtime)?;
+        let script = written.as_ref().unwrap_or(&self.script);
+        let query = script.analyze(runtime, types, at).or_else(|error| match is_sorted_cast(&error) {
             true => with_outer_query(runtime, self.function)?.analyze(runtime, types, at),
             false => Err(error),
         });
         self.has_time_literal.update(|has| has || (runtime.has_read_time.get() && !self.script.src().is_empty()));
         let query = query?.ok_or_else(|| Error::internal("a statement of a function without a query"))?;
-        let mut query = wait_policy::restore(query, &self.script.statements[at].0, runtime.shared_names()?.catalog())?;
+        let mut query = wait_policy::restore(query, &script.statements[at].0, runtime.shared_names()?.catalog())?;
         if let Some(collation) = collation {
             collations::mark_parameters(&mut query, collation);
         }
         let authorship = if self.script.src().is_empty() { Authorship::StandardBody } else { Authorship::User };
         Statement::of_function(query, &authorship, runtime)
     }
+}
+
+/// Returns the text of statement number `at` of a body in a string, with the user-defined casts written out. Returns
+/// `None` if it needs none. That statement's tree in `script` is unusable afterwards.
+fn statement_with_casts(
+    script: &RefCell<Script>,
+    (function, at): (u32, usize),
+    types: &[u32],
+    runtime: &Runtime<'_>,
+) -> Result<Option<String>> {
+    let Some(names) = runtime.names().filter(|_| script.borrow().planned(at)) else { return Ok(None) };
+    let (text, count) = (script.borrow().statements[at].1.clone(), script.borrow().statements.len());
+    let results = Vec::from_iter(names.catalog().function(function).filter(|_| at + 1 == count).map(|it| it.rettype));
+    let analyse = |tree: Node, env: &dyn Env| {
+        let mut script = script.borrow_mut();
+        script.statements[at].0 = tree;
+        drop(script.analyze(env, types, at));
+    };
+    let subject = Subject { declared: None, results: &results, analyse: &analyse };
+    Ok(names.text_with_casts(&text, &parse_tree, &subject, runtime)?.map(|(text, _)| text))
+}
+
+/// Returns the body of a new function as it is validated: with the workarounds for the rupg library applied, and the
+/// user-defined casts written out. Returns `None` if that is the body as given.
+pub(crate) fn validated_source(function: &Function, runtime: &Runtime<'_>) -> Result<Option<String>> {
+    let corrected = source::sql_body(function, runtime);
+    let applies_casts = !function.src.is_empty() && runtime.names().is_some_and(|names| names.applies_casts(runtime));
+    let script = applies_casts.then(|| rupg_analyze::function_script(runtime, function.oid).ok()).flatten().flatten();
+    let (Some(mut script), Ok(parsed)) = (script, parse(corrected.as_ref().unwrap_or(&function.src))) else {
+        return Ok(corrected);
+    };
+    script.statements = parsed.iter().map(|it| (it.node.clone(), it.text().to_owned())).collect();
+    let script = RefCell::new(script);
+    let written =
+        (0..parsed.len()).map(|at| statement_with_casts(&script, (function.oid, at), &function.argtypes, runtime));
+    let written = written.collect::<Result<Vec<_>>>().map_err(|error| error.with_position(None))?;
+    if written.iter().all(Option::is_none) {
+        return Ok(corrected);
+    }
+    let texts = written.iter().zip(&parsed).map(|(written, given)| written.as_deref().unwrap_or(given.text()));
+    Ok(Some(Vec::from_iter(texts).join("\n;")))
 }
 
 /// Splits a call's argument types into the declared ones and the oid of its collation; see [`collations::of_routine`].

@@ -14,7 +14,9 @@ pub struct Zone(Arc<tz::Zone>);
 impl Zone {
     /// Looks up a zone by case-insensitive name, like `pg_tzset`. `None` if it is unknown or counts leap seconds.
     pub fn named(name: &str) -> Option<Zone> {
-        tz::load(name).filter(|zone| zone.acceptable()).map(Zone)
+        // An offset with seconds looks like leap seconds. It is valid where it was given as a number or an interval,
+        // which yields a name such as `<+05:30:15>-05:30:15`.
+        tz::load(name).filter(|zone| zone.acceptable() || name.starts_with('<')).map(Zone)
     }
     /// Returns the time zone UTC.
     pub fn utc() -> Zone {
@@ -44,6 +46,12 @@ impl PartialEq for Zone {
     fn eq(&self, other: &Zone) -> bool {
         self.name() == other.name()
     }
+}
+
+/// Parses an interval into whole seconds. Returns `None` if it is invalid, or has days or months.
+pub fn interval_seconds(text: &str) -> Option<i64> {
+    let interval = rupg_types::interval_in(text, -1, rupg_types::IntervalStyle::Postgres).ok()?;
+    (interval.day == 0 && interval.month == 0).then_some(interval.time / 1_000_000)
 }
 
 /// Appends the text of a date, timestamp or timestamptz. Appends nothing for other values, or for times before 4714 BC.

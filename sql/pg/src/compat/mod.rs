@@ -10,6 +10,7 @@ pub(crate) mod conflict_defaults;
 pub(crate) mod function_alias;
 pub(crate) mod group_keys;
 pub(crate) mod lsn_output;
+pub(crate) mod merge_target;
 pub(crate) mod merged_columns;
 pub(crate) mod nested_domains;
 pub(crate) mod partition_keys;

@@ -148,8 +148,10 @@ fn assign_block(query: &mut Query, items: &[FromItem], outer: Option<WaitPolicy>
                 let of_views = Vec::from_iter(catalog.relations().flat_map(items_of_view));
                 policy = find_policy(&of_views, &relation.name, shape, None)?;
             }
-            mark.strength.0 |=
-                (policy.ok_or_else(|| not_yet("a locking clause in this place"))? as i32) << STRENGTH_BITS;
+            mark.strength.0 |= (policy.ok_or_else(|| {
+                not_yet("NOWAIT or SKIP LOCKED in a locking clause that cannot be traced to its table")
+            })? as i32)
+                << STRENGTH_BITS;
         }
         if let Some(subquery) = relation.subquery.as_deref_mut().filter(|subquery| has_marks(subquery)) {
             let of_view = catalog.relation(relation.oid).map(items_of_view);

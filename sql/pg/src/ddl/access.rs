@@ -88,10 +88,7 @@ impl Class {
     }
 
     fn of(object_type: ObjectType) -> Result<Self> {
-        let known = CLASSES
-            .iter()
-            .find(|(_, known, _)| *known == object_type)
-            .map(|(class, ..)| *class);
+        let known = CLASSES.iter().find(|(_, known, _)| *known == object_type).map(|(class, ..)| *class);
         known.ok_or_else(|| not_yet("an owner or a privilege of this kind of object"))
     }
 }

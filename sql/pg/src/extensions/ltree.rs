@@ -89,12 +89,18 @@ fn labels(path: &str) -> Vec<&str> {
     if path.is_empty() { Vec::new() } else { path.split('.').collect() }
 }
 
+/// Fails with 54000 if a path has too many labels. `noun` names them in the message.
+fn check_length(count: usize, noun: &str) -> Result<()> {
+    if count <= MAX_LEVELS {
+        return Ok(());
+    }
+    let message = format!("number of ltree {noun} ({count}) exceeds the maximum allowed ({MAX_LEVELS})");
+    Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message))
+}
+
 fn input(path: &str) -> Result<String> {
     let count = labels(path).len();
-    if count > MAX_LEVELS {
-        let message = format!("number of ltree labels ({count}) exceeds the maximum allowed ({MAX_LEVELS})");
-        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
-    }
+    check_length(count, "labels")?;
     let mut scanner = word::Scanner::new("ltree", path);
     for level in 0..count {
         if level > 0 {
@@ -167,7 +173,8 @@ fn common_ancestor(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 /// Implements `||`. Either operand may be a text, so both are validated.
 fn concatenate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (left, right) = (input(text(arguments, 0))?, input(text(arguments, 1))?);
-    input(&[labels(&left), labels(&right)].concat().join(".")).map(Value::Text)
+    let all = [labels(&left), labels(&right)].concat();
+    check_length(all.len(), "levels").map(|()| Value::Text(all.join(".")))
 }
 
 /// Returns the elements of an array, or else the value itself.

@@ -115,7 +115,9 @@ fn salt(kind: &str, rounds: Option<i32>) -> Result<Value> {
     let (usual, least, most) = ROUNDS;
     match kind.to_ascii_lowercase().as_str() {
         "bf" => {}
-        "md5" if rounds.is_some_and(|rounds| !matches!(rounds, 0 | 1000)) => return Err(invalid("gen_salt: Incorrect number of rounds")),
+        "md5" if rounds.is_some_and(|rounds| !matches!(rounds, 0 | 1000)) => {
+            return Err(invalid("gen_salt: Incorrect number of rounds"));
+        }
         "md5" => return Ok(Value::Text(md5_crypt::salt(random_bytes()))),
         "des" | "xdes" => return Err(not_yet(&format!("gen_salt of type {kind}"))),
         _ => return Err(invalid("gen_salt: Unknown salt algorithm")),

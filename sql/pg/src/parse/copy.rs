@@ -62,6 +62,9 @@ impl Copy {
             return Err(Error::internal("COPY is not one statement"));
         };
         let Node::CopyStmt(copy) = &statement.node else { return Err(Error::internal("no COPY")) };
+        if matches!(copy.query, Some(Node::MergeStmt(_))) {
+            return Err(Error::new(rupg_common::SqlState::FEATURE_NOT_SUPPORTED, "MERGE not supported in COPY"));
+        }
         let ((query, query_at), condition) = parts(text, copy)?;
         let table = match &copy.relation {
             Some(name) if name.catalogname.is_some() => return Err(not_yet("a table name with a database")),

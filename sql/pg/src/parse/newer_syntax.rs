@@ -1,5 +1,5 @@
-//! Rejects syntax that the rupg library accepts but PostgreSQL 15 does not: subqueries without an alias, SQL/JSON, and
-//! the newer `jsonpath` methods.
+//! Rejects syntax that the rupg library accepts but PostgreSQL 15 does not: subqueries without an alias, MERGE in WITH,
+//! SQL/JSON, and the newer `jsonpath` methods.
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::Node;
@@ -15,6 +15,10 @@ pub(crate) fn refusal(node: &Node) -> Option<Error> {
             let (kind, keyword) = if is_values { ("VALUES", "VALUES") } else { ("subquery", "SELECT") };
             let error = Error::new(SqlState::SYNTAX_ERROR, format!("{kind} in FROM must have an alias"));
             Some(error.with_hint(format!("For example, FROM ({keyword} ...) [AS] foo.")))
+        }
+        Node::CommonTableExpr(query) if matches!(query.ctequery, Some(Node::MergeStmt(_))) => {
+            let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "MERGE not supported in WITH query");
+            Some(error.with_position(usize::try_from(query.location).ok()))
         }
         Node::JsonIsPredicate(_) => Some(Error::new(SqlState::SYNTAX_ERROR, "syntax error in an SQL/JSON expression")),
         _ => None,

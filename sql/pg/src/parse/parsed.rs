@@ -21,6 +21,8 @@ pub struct ParsedStatement {
     /// True if the text has already been rewritten by `compat::source`, which works around the rupg library's
     /// deviations from PostgreSQL 15.
     pub(crate) is_corrected: bool,
+    /// True if the user-defined casts have been written into the text.
+    pub(crate) has_written_casts: bool,
     /// The text may have a COLLATE clause.
     pub(crate) has_collate: bool,
     /// The error to raise if the statement has syntax that PostgreSQL 15 lacks. Parsing does not raise it, so that
@@ -80,6 +82,7 @@ fn parse_verbatim(text: &str) -> Result<Vec<ParsedStatement>> {
                 text,
                 range,
                 is_corrected: false,
+                has_written_casts: false,
                 has_collate,
                 later_syntax,
                 quotes: None,

@@ -58,7 +58,10 @@ impl<'a> Frame<'a> {
 
     /// Returns the session's statement interface. Fails with 0A000 if there is no session.
     pub(super) fn session(&self) -> Result<&'a dyn StatementHost> {
-        self.runtime().host().statements().ok_or_else(|| not_yet("a function that runs statements in this place"))
+        self.runtime()
+            .host()
+            .statements()
+            .ok_or_else(|| not_yet("a function that runs statements in an index, a constraint or a domain"))
     }
 
     /// Picks up changes to the session's catalog, user or search path, which any statement may have made.

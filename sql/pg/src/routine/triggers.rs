@@ -241,7 +241,7 @@ impl Trigger {
                 Ok(Value::Record(Box::new(Record::new(types, row.to_vec()))))
             }
             (_, rupg_analyze::TABLE_OID_ATTNUM) => Ok(Value::Oid(self.row.relation)),
-            _ => Err(not_yet("this system column in the condition of a trigger")),
+            _ => Err(not_yet("a system column other than tableoid in the condition of a trigger")),
         };
         let registers = condition.columns.iter().map(value).collect::<Result<Vec<_>>>()?;
         let runtime = Runtime::new(runtime.facts, &self.names, runtime.host());

@@ -145,7 +145,9 @@ impl Binder<'_, '_> {
     }
 
     fn sample(&mut self, sample: &tree::TableSample) -> SqlResult<TableSample> {
-        let [percentage] = &sample.args[..] else { return Err(SqlError::unsupported("this method of TABLESAMPLE")) };
+        let [percentage] = &sample.args[..] else {
+            return Err(SqlError::unsupported("a method of TABLESAMPLE other than SYSTEM and BERNOULLI"));
+        };
         let (percentage, seed) =
             (Scalar::new(self.expr(percentage)?), self.optional(&sample.repeatable)?.map(Scalar::new));
         Ok(TableSample { handler: sample.handler, percentage, seed })

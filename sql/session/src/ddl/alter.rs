@@ -370,11 +370,13 @@ impl AlterScope<'_> {
             None if error.sqlstate == SqlState::DATATYPE_MISMATCH => cannot_cast("column", &table.columns[at], to),
             _ => error,
         })?;
+        // A default that no built-in cast converts may still have a user-defined one.
         if let Some(text) = &new.columns[at].default
             && new.columns[at].sequence.is_none()
+            && crate::scalar::default::compile(text, &new.columns[at], &table.family.callable).is_err()
         {
-            let compiled = crate::scalar::default::compile(text, &new.columns[at], &table.family.callable);
-            compiled.map_err(|_| cannot_cast("default for column", &table.columns[at], to))?;
+            let rebound = super::default::bind(pending, &mut new, at);
+            rebound.map_err(|_| cannot_cast("default for column", &table.columns[at], to))?;
         }
         compile_checks(&new)?;
         let mut sources: Vec<Source> = (0..table.columns.len()).map(Source::Column).collect();

@@ -128,7 +128,9 @@ async fn add_using(
         return Ok(());
     }
     if !foreign_key::on_table(&pending.catalog, table, Some(found.id)).is_empty() {
-        return Err(SqlError::unsupported("such a constraint USING an index that foreign keys use"));
+        return Err(SqlError::unsupported(
+            "PRIMARY KEY or a deferrable constraint USING an index that foreign keys use",
+        ));
     }
     index::remove(pending, table, found.id);
     let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(table));

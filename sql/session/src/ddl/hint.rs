@@ -104,6 +104,32 @@ fn with_parameters(mut all: Vec<String>, said: &[Parameter], of_table: bool) -> 
     Ok(all)
 }
 
+/// Validates the options of a key's operator class, such as `siglen`. Fails with 22023.
+pub fn check_class_parameters(key: &pg::ddl::IndexKey, method: &str) -> SqlResult<()> {
+    /// The maximum length of a GiST signature in PostgreSQL, in bytes.
+    const MAX_SIGNATURE: u32 = 2024;
+    let Some(class) = key.class.as_ref().map(|class| class.name.as_str()) else { return Ok(()) };
+    for (at, (name, value)) in key.class_parameters.iter().enumerate() {
+        let (value, step) = (value.as_deref().unwrap_or_default(), if class == "gist_ltree_ops" { 4 } else { 1 });
+        return Err(match (method, value.parse::<u32>()) {
+            ("btree", _) => invalid(format!("operator class {class} has no options")),
+            _ if key.class_parameters[..at].iter().any(|(earlier, _)| earlier == name) => {
+                invalid(format!("parameter \"{name}\" specified more than once"))
+            }
+            _ if method != "gist" => continue,
+            _ if name != "siglen" => invalid(format!("unrecognized parameter \"{name}\"")),
+            (_, Err(_)) => invalid(format!("invalid value for integer option \"{name}\": {value}")),
+            (_, Ok(length)) if !(step..=MAX_SIGNATURE).contains(&length) => {
+                invalid(format!("value {value} out of bounds for option \"{name}\""))
+                    .with_detail(format!("Valid values are between \"{step}\" and \"{MAX_SIGNATURE}\"."))
+            }
+            (_, Ok(length)) if length % step != 0 => invalid(format!("siglen value must be a multiple of {step}")),
+            _ => continue,
+        });
+    }
+    Ok(())
+}
+
 /// Stores the operator classes and WITH parameters of a CREATE INDEX in the table's descriptor. The new index must be
 /// the last one in `table.indexes`.
 pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlResult<()> {

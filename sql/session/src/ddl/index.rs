@@ -205,13 +205,7 @@ pub async fn create(
     if create.exclusion.is_some() {
         return Box::pin(super::exclusion::add(gateway, pending, &table, create, transaction)).await.map(|()| None);
     }
-    let tuned = create.keys.iter().find(|key| create.method == "btree" && !key.class_parameters.is_empty());
-    if let Some(class) = tuned.and_then(|key| key.class.as_ref()) {
-        return Err(SqlError::new(
-            SqlState::INVALID_PARAMETER_VALUE,
-            format!("operator class {} has no options", class.name),
-        ));
-    }
+    create.keys.iter().try_for_each(|key| super::hint::check_class_parameters(key, &create.method))?;
     if expression_index::is_expression_index(create, &table) {
         if super::hint::hash_shards(&create.parameters)?.0 > 0 {
             return Err(SqlError::unsupported(

@@ -187,7 +187,7 @@ impl Values {
             (Some(b'e'), Change::Label([old, new])) => {
                 out.extend(if bytes == old.as_bytes() { new.as_bytes() } else { bytes })
             }
-            _ => return Err(SqlError::unsupported("this change of a type within a range")),
+            _ => return Err(SqlError::unsupported("a change of the stored values of a type within a range")),
         }
         Ok(out)
     }

@@ -42,7 +42,7 @@ pub struct QueryStatement {
 }
 
 fn unsupported() -> SqlError {
-    SqlError::unsupported("such a statement")
+    SqlError::unsupported("a statement other than one query, write, CALL or DO where a query is expected")
 }
 
 impl QueryStatement {
@@ -103,7 +103,8 @@ impl QueryStatement {
         }
         this.has_domain_parameters = types.iter().any(|oid| catalog.has_domain(*oid));
         let known = types.into_iter().map(PgType::from_oid).collect::<Option<_>>();
-        this.parameter_types = known.ok_or_else(|| SqlError::unsupported("a parameter of such a type"))?;
+        this.parameter_types =
+            known.ok_or_else(|| SqlError::unsupported("a parameter of a pseudo-type or of the row type of a view"))?;
         Ok(this)
     }
 

@@ -230,8 +230,9 @@ impl Session {
         keeps_rows: bool,
     ) -> SqlResult<(pg::Rows, u64)> {
         self.with_portal(name, |session, portal| {
-            let source =
-                portal.query_rows().ok_or_else(|| SqlError::unsupported("FETCH from such a portal in a function"))?;
+            let source = portal.query_rows().ok_or_else(|| {
+                SqlError::unsupported("FETCH in a function from a portal that is no cursor over a query")
+            })?;
             if !keeps_rows {
                 return session.move_over(source, motion).map(|count| (Vec::new(), count));
             }

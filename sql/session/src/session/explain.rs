@@ -169,7 +169,7 @@ impl Session {
                     .map(|query| self.explain_query(query, first_plan.take(), &parameters, options));
                 each.collect::<SqlResult<_>>()?
             }
-            _ => return Err(SqlError::unsupported("EXPLAIN of such a statement")),
+            _ => return Err(SqlError::unsupported("EXPLAIN of a statement other than a query or a write")),
         };
         let with_summary = |QueryReport { plan, time, trips }| {
             let summary = [

@@ -16,7 +16,7 @@ const HOUR: i64 = 3600;
 pub(super) fn kept(value: &str) -> SqlResult<String> {
     let quoted = value.strip_prefix("INTERVAL '").and_then(|rest| rest.strip_suffix('\''));
     let zone = match quoted {
-        Some(text) => interval(text).and_then(east),
+        Some(text) => pg::datetime::interval_seconds(text).and_then(east),
         None => match value.trim().parse::<f64>() {
             Ok(hours) => {
                 Some(hours).filter(|hours| hours.is_finite()).and_then(|hours| east((hours * HOUR as f64) as i64))
@@ -46,24 +46,6 @@ fn east(seconds: i64) -> Option<Zone> {
     Zone::named(&format!("<{sign}{distance}>{back}{distance}"))
 }
 
-/// Parses an interval such as `-08:00`, `5:30` or `01:00:00` into seconds.
-fn interval(text: &str) -> Option<i64> {
-    let text = text.trim();
-    let (sign, digits) = match text.as_bytes().first()? {
-        b'-' => (-1, &text[1..]),
-        b'+' => (1, &text[1..]),
-        _ => (1, text),
-    };
-    let mut parts = digits.split(':');
-    let mut seconds = 0;
-    for unit in [HOUR, 60, 1] {
-        let part = parts.next().unwrap_or("0");
-        let number = Some(part).filter(|part| part.len() <= 3 && part.bytes().all(|byte| byte.is_ascii_digit()));
-        seconds += number?.parse::<i64>().ok()? * unit;
-    }
-    parts.next().is_none().then_some(sign * seconds)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -80,6 +62,7 @@ mod tests {
             ("5.5", "<+05:30>-05:30"),
             ("INTERVAL '-04:15'", "<-04:15>+04:15"),
             ("-00:30", "-00:30"),
+            ("INTERVAL '90 minutes 15 seconds'", "<+01:30:15>-01:30:15"),
             ("INTERVAL '+00:00'", "<+00>-00"),
             ("INTERVAL '-08:00'", "<-08>+08"),
         ] {

@@ -3,21 +3,24 @@
 
 use std::{borrow::Cow, collections::BTreeSet};
 
-use rupg_analyze::{Expr, node};
+use rupg_analyze::{Env, Expr, Params, node};
 use rupg_common::Result;
 use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::{ColumnRef, Equal, Node};
 use rupg_types::oid;
 
 use super::{
-    references::{Collector, References, assigned, type_name},
+    references::{Collector, References, assigned, select_of, type_name},
     rewrite::{Rewriter, full_name},
     sites::NameLocations,
     source::{Source, first_target, parse_tree},
 };
 use crate::{
     Address, AnalyzerCatalog, SessionSnapshot,
-    analyze::dependencies::{PG_CLASS, PG_TYPE},
+    analyze::{
+        casts::probe::Subject,
+        dependencies::{PG_CLASS, PG_TYPE},
+    },
     catalog::aliases,
     functions::overrides,
     oids::oid_of,
@@ -74,13 +77,6 @@ impl TextKind {
             select => vec![first_target(&select).cloned()],
         };
         Ok((statement, parts.iter().flatten().filter_map(key).collect()))
-    }
-
-    /// Returns the expressions of a statement that [`TextKind::parse`] has made, as they are analysed.
-    fn trees(self, statement: &str) -> Result<Vec<Node>> {
-        let trees = self.parse(statement.get(self.prefix().len()..).unwrap_or_default())?.1;
-        let to = if let TextKind::Assignment(oid, type_mod) = self { Some(type_name(oid, type_mod)) } else { None };
-        Ok(trees.iter().map(|tree| assigned(tree, to.as_ref())).collect())
     }
 
     /// Returns the names of the columns that a text of this kind reads. Empty if the text does not parse.
@@ -162,6 +158,32 @@ impl AnalyzerCatalog {
         )
     }
 
+    /// Writes the user-defined casts into a statement that [`TextKind::parse`] has made. The FROM clause `from` supplies
+    /// its columns. Returns the text without its prefix, or `None` if it needs no cast.
+    fn expressions_with_casts(
+        &self,
+        kind: TextKind,
+        (statement, from): (&str, &str),
+        facts: &SessionSnapshot,
+    ) -> Result<Option<String>> {
+        let runtime = Runtime::naming(facts, self);
+        if !self.applies_casts(&runtime) {
+            return Ok(None);
+        }
+        let tree_of = |statement: &str| -> Result<Node> {
+            Ok(Node::List(kind.parse(&statement[kind.prefix().len()..])?.1.into_iter().map(Some).collect()))
+        };
+        let analyse = |tree: Node, env: &dyn Env| {
+            let Node::List(items) = tree else { return };
+            let select = select_of(items.into_iter().flatten().collect(), from);
+            drop(select.and_then(|select| rupg_analyze::analyze(&select, env, &Params::default())));
+        };
+        let results = Vec::from_iter(if let TextKind::Assignment(to, _) = kind { Some(to) } else { None });
+        let subject = Subject { declared: None, results: &results, analyse: &analyse };
+        let written = self.text_with_casts(statement, &tree_of, &subject, &runtime);
+        Ok(written.map_err(|error| error.with_position(None))?.map(|(mut text, _)| text.split_off(kind.prefix().len())))
+    }
+
     fn rewrite_text(
         &self,
         id: Option<u32>,
@@ -184,8 +206,8 @@ impl AnalyzerCatalog {
             }
             _ => {}
         }
-        if let Some(mut text) = names.expressions_with_casts((&statement, &from), &|own| kind.trees(own), &facts)? {
-            return self.rewrite_text(id, (kind, &text.split_off(kind.prefix().len())), &facts, new);
+        if let Some(text) = names.expressions_with_casts(kind, (&statement, &from), &facts)? {
+            return self.rewrite_text(id, (kind, &text), &facts, new);
         }
         let runtime = Runtime::naming(&facts, &names);
         let mut collector = Collector::new(&runtime, catalog);

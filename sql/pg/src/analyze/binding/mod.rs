@@ -17,7 +17,6 @@
 //! Each result is analysed again, and must have the same [`Fingerprint`]. Where the new names would change the meaning,
 //! as in USING or NATURAL JOIN, aliases preserve the old names ([`RenameMode`]).
 
-mod casts;
 mod columns;
 mod expression;
 mod from_items;
@@ -28,7 +27,7 @@ mod rewrite;
 mod rule_privileges;
 mod rules;
 mod sites;
-mod source;
+pub(crate) mod source;
 
 pub use expression::{
     TextKind, called_function, columns_of, has_subquery, needs_session, rename_column, same_expression,

@@ -73,6 +73,15 @@ impl AnalyzerCatalog {
         Ok(query.perms.iter().map(|perm| (perm.relid, crate::analyze::privileges::through(perm))).collect())
     }
 
+    /// Returns a definition with the workarounds for the rupg library applied, and its user-defined casts written out.
+    fn corrected_definition(&self, text: &str, facts: &SessionSnapshot) -> Result<String> {
+        let Some(parsed) = parse(text)?.pop() else { return Ok(text.to_owned()) };
+        let corrected = parsed.corrected(&[], || Runtime::naming(facts, self))?.map(|(corrected, _)| corrected);
+        let written = self.with_casts(corrected.as_ref().unwrap_or(&parsed), &Params::default(), facts)?;
+        let edited = written.map(|(written, _)| written).or(corrected);
+        Ok(edited.as_ref().map_or(text, |edited| edited.text()).to_owned())
+    }
+
     /// Rewrites the statements that define object `id`, so that their names and constants depend on no session setting.
     ///
     /// Each name is resolved in this catalog, under the settings that come with its statement. It is then written as
@@ -88,24 +97,18 @@ impl AnalyzerCatalog {
     ) -> Result<BoundObject> {
         let mut object = new.object(id).ok_or_else(|| Error::internal(format!("object {id} has gone")))?;
         let (mut texts, mut references, mut fingerprint) = (Vec::new(), BTreeSet::new(), Fingerprint::default());
-        let given = statements.iter().filter(|_| !object.kind.has_generated_definition());
-        let written = given.map(|(text, facts)| Ok((self.definition_with_casts(text, facts)?, *facts)));
-        let written = written.collect::<Result<Vec<_>>>()?;
-        let statements = Vec::from_iter(written.iter().map(|(text, facts)| (text.as_str(), *facts)));
         if object.kind.has_generated_definition() {
             texts = new.generated_statements(id)?;
         }
         if object.kind == ObjectKind::Operator {
             texts = new.operators_of(id)?;
         }
-        for (text, facts) in statements.iter().filter(|_| object.kind != ObjectKind::Operator) {
+        let is_generated = object.kind == ObjectKind::Operator || object.kind.has_generated_definition();
+        for (text, facts) in statements.iter().filter(|_| !is_generated) {
             let (old, facts) = (self.with_aliases(text)?, SessionSnapshot::clone(facts).with_markers(text));
             let pinned = old.with_pinned_collations(text, &facts.schemas, new)?;
             let text = &collate::marked(&pinned).unwrap_or(pinned);
-            let parsed = parse(text)?.pop().map(|parsed| parsed.corrected(&[], || Runtime::naming(&facts, &old)));
-            let corrected = parsed.transpose()?.flatten();
-            let text =
-                &without_table_commands(corrected.as_ref().map_or(text.as_str(), |(corrected, _)| corrected.text()))?;
+            let text = &without_table_commands(&old.corrected_definition(text, &facts)?)?;
             let binder = Binder { id, object: &object, old: &old, new, facts: &facts, text, tree: parse_tree(text)? };
             if !binder.is_implied() {
                 let (text, found) = binder.bind(mode).map_err(|error| error.with_position(None))?;

@@ -162,6 +162,16 @@ pub(super) fn type_name(type_oid: u32, type_mod: i32) -> TypeName {
     TypeName { typeOid: type_oid, typemod: type_mod, location: -1, ..TypeName::default() }
 }
 
+/// Builds the parse tree of a SELECT of these expressions. `from` is its FROM clause, which may be empty.
+pub(super) fn select_of(expressions: Vec<Node>, from: &str) -> Result<Node> {
+    let mut statement = parse_tree(&format!("SELECT {from}"))?;
+    if let Node::SelectStmt(select) = &mut statement {
+        let target = |val| Some(Node::ResTarget(Box::new(ResTarget { val: Some(val), ..ResTarget::default() })));
+        select.targetList = expressions.into_iter().map(target).collect();
+    }
+    Ok(statement)
+}
+
 impl<'a> Collector<'a> {
     pub(super) fn new(runtime: &'a Runtime<'a>, catalog: &'a Catalog) -> Self {
         Collector {
@@ -186,11 +196,7 @@ impl<'a> Collector<'a> {
         if expressions.is_empty() {
             return Ok(Vec::new());
         }
-        let mut statement = parse_tree(&format!("SELECT {from}"))?;
-        if let Node::SelectStmt(select) = &mut statement {
-            let target = |val| Some(Node::ResTarget(Box::new(ResTarget { val: Some(val), ..ResTarget::default() })));
-            select.targetList = expressions.into_iter().map(target).collect();
-        }
+        let mut statement = select_of(expressions, from)?;
         in_lists::spell_out(&mut statement);
         let query = loop {
             let query = rupg_analyze::analyze(&statement, &*self, &Params::default());

@@ -10,8 +10,10 @@ use rupg_sql::{
     token,
 };
 
+use crate::parse::walk::each_node;
+
 /// Returns the raw parse tree of a text with one statement.
-pub(super) fn parse_tree(text: &str) -> Result<Node> {
+pub(crate) fn parse_tree(text: &str) -> Result<Node> {
     let statement = match rupg_sql::parse(text).map_err(Error::from)?.0.pop() {
         Some(Some(Node::RawStmt(raw))) => raw.stmt,
         _ => None,
@@ -26,6 +28,31 @@ pub(super) fn first_target(statement: &Node) -> Option<&Node> {
     target.val.as_ref()
 }
 
+/// Returns the location of an expression node; `None` for any other node.
+fn location(node: &Node) -> Option<usize> {
+    let location = match node {
+        Node::ColumnRef(own) => own.location,
+        Node::A_Const(own) => own.location,
+        Node::ParamRef(own) => own.location,
+        Node::FuncCall(own) => own.location,
+        Node::A_Expr(own) => own.location,
+        Node::TypeCast(own) if own.location < 0 => own.typeName.as_ref()?.location,
+        Node::TypeCast(own) => own.location,
+        Node::CaseExpr(own) => own.location,
+        Node::CoalesceExpr(own) => own.location,
+        Node::MinMaxExpr(own) => own.location,
+        Node::SubLink(own) => own.location,
+        Node::RowExpr(own) => own.location,
+        Node::A_ArrayExpr(own) => own.location,
+        Node::BoolExpr(own) => own.location,
+        Node::GroupingFunc(own) => own.location,
+        Node::XmlExpr(own) => own.location,
+        Node::SQLValueFunction(own) => own.location,
+        _ => return None,
+    };
+    usize::try_from(location).ok()
+}
+
 struct Token {
     bytes: Range<usize>,
     kind: u16,
@@ -34,7 +61,7 @@ struct Token {
 }
 
 /// A tokenized SQL text, with the edits to apply to it. Tokens are addressed by their index.
-pub(super) struct Source<'a> {
+pub(crate) struct Source<'a> {
     text: &'a str,
     tokens: Vec<Token>,
     /// The replacement text for each byte range. An empty range is an insertion.
@@ -42,7 +69,7 @@ pub(super) struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    pub(super) fn new(text: &'a str) -> Result<Self> {
+    pub(crate) fn new(text: &'a str) -> Result<Self> {
         let (mut lexer, mut tokens) = (Tokens::new(text), Vec::new());
         while let Some(token) = Some(lexer.next_token()?).filter(|token| token.kind != 0) {
             let word = token.text().map_or_else(|| text[token.start..token.end].to_ascii_lowercase(), str::to_owned);
@@ -92,14 +119,25 @@ impl<'a> Source<'a> {
     /// Returns the last token of the expression that starts at `first`. Nodes have no end location, so this finds the
     /// shortest text that parses to the same tree.
     pub(super) fn expression_end(&self, first: usize, expression: &Node) -> Option<usize> {
-        let skip = |at: usize| Some(self.closing(at).unwrap_or(at)).filter(|at| *at < self.count());
+        let skip =
+            |at: usize| Some(self.closing(at).unwrap_or(at)).filter(|last| *last < self.count() && !self.is(at, ")"));
         std::iter::successors(skip(first), |at| skip(at + 1)).find(|last| {
             let tree = parse_tree(&format!("SELECT {}", self.slice(first, *last))).ok();
             tree.as_ref().and_then(first_target).is_some_and(|found| found.equal(expression))
         })
     }
 
-    pub(super) fn bytes(&self, first: usize, last: usize) -> Option<(usize, usize)> {
+    /// Returns the first byte of the text from which an expression was parsed, and the byte after its last.
+    pub(crate) fn extent(&self, expression: &Node) -> Option<(usize, usize)> {
+        let mut leftmost = usize::MAX;
+        each_node(&mut expression.clone(), &mut |part| leftmost = leftmost.min(location(part).unwrap_or(usize::MAX)));
+        // The expression may begin with parentheses, which have no node.
+        let before = |at: &usize| at.checked_sub(1).filter(|at| self.is(*at, "("));
+        let mut starts = std::iter::successors(self.at(leftmost), before);
+        starts.find_map(|first| self.bytes(first, self.expression_end(first, expression)?))
+    }
+
+    fn bytes(&self, first: usize, last: usize) -> Option<(usize, usize)> {
         Some((self.tokens.get(first)?.bytes.start, self.tokens.get(last)?.bytes.end))
     }
 

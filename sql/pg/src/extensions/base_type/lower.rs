@@ -256,7 +256,9 @@ impl Pass<'_> {
             for relation in &mut query.relations {
                 let Some(member) = &mut relation.subquery else { continue };
                 if !self.contains(of) || !member.grouping_sets.is_empty() {
-                    return Err(not_yet("such a set operation over a type of an extension"));
+                    return Err(not_yet(
+                        "a set operation that mixes citext and text, or has grouping sets with a type of an extension",
+                    ));
                 }
                 let expr = key_beside(&member.targets[at].expr)?;
                 gives = expr.ty;

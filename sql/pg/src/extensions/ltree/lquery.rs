@@ -62,6 +62,10 @@ impl<'a> Item<'a> {
         let mut item = Item { words: Vec::new(), is_negated: false, count: None };
         if !scanner.accept('*') {
             item.is_negated = scanner.accept('!');
+            if item.is_negated && matches!(scanner.peek(), None | Some('.')) {
+                let message = format!("lquery syntax error at character {}", scanner.position);
+                return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_detail("Empty labels are not allowed."));
+            }
             item.words.push(scanner.word()?);
             while scanner.accept('|') {
                 item.words.push(scanner.word()?);

@@ -69,7 +69,8 @@ impl Options {
                 _ => return invalid(&format!("unrecognized headline parameter: \"{name}\"")),
             }
         }
-        let marks = [("StartSel", &options.start), ("StopSel", &options.stop), ("FragmentDelimiter", &options.delimiter)];
+        let marks =
+            [("StartSel", &options.start), ("StopSel", &options.stop), ("FragmentDelimiter", &options.delimiter)];
         match () {
             _ if let Some((name, _)) = marks.iter().find(|(_, mark)| i16::try_from(mark.len()).is_err()) => {
                 invalid(&format!("value for \"{name}\" is too long"))
@@ -179,7 +180,8 @@ impl Document<'_> {
             }
             return start..end;
         }
-        let is_complete = |edge: usize, words: i64| words >= max_words || (words >= min_words && self.is_good_end(edge));
+        let is_complete =
+            |edge: usize, words: i64| words >= max_words || (words >= min_words && self.is_good_end(edge));
         while end < self.tokens.len() && !is_complete(end - 1, words) {
             words += self.words(end);
             end += 1;
@@ -303,7 +305,9 @@ impl Search<'_> {
             count = count.saturating_add(i32::from(found.is_some()));
             let lexeme = found.flatten();
             let mut operands = (0..query.len()).filter(|at| match (&query[*at], &lexeme) {
-                (QueryItem::Operand { word, prefix, .. }, Some(own)) => own == word || (*prefix && own.starts_with(word)),
+                (QueryItem::Operand { word, prefix, .. }, Some(own)) => {
+                    own == word || (*prefix && own.starts_with(word))
+                }
                 _ => false,
             });
             let (position, operand) = (limit_position(count), operands.next());

@@ -13,12 +13,14 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin;
 use rupg_types::{
-    Array, JsonItem, JsonToken, JsonTree, Lexeme, TSQUERY_AND, TSQUERY_PHRASE,
-    TSVECTOR_MAX_DATA, TSVECTOR_MAX_POSITIONS, TSVECTOR_MAX_WORD, TsQueryMode, TsQueryPush, TypeError, Value,
-    limit_position, oid,
+    Array, JsonItem, JsonToken, JsonTree, Lexeme, TSQUERY_AND, TSQUERY_PHRASE, TSVECTOR_MAX_DATA,
+    TSVECTOR_MAX_POSITIONS, TSVECTOR_MAX_WORD, TsQueryMode, TsQueryPush, TypeError, Value, limit_position, oid,
 };
 
-use crate::{compat::text_search::{self, Input}, extensions::unaccent};
+use crate::{
+    compat::text_search::{self, Input},
+    extensions::unaccent,
+};
 
 /// The `pg_proc.oid` of `get_current_ts_config`, `ts_parse(oid, text)`, `ts_lexize` and `tsvector @@ tsquery`.
 const CURRENT_CONFIGURATION: u32 = 3759;
@@ -56,8 +58,7 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
     }
     let mut search = Search { call, dictionaries: BTreeMap::new() };
     for mapping in mappings {
-        let stemmer =
-            if is_filter(mapping.dict) { None } else { Some(tsdict::dictionary(catalog, mapping.dict)?) };
+        let stemmer = if is_filter(mapping.dict) { None } else { Some(tsdict::dictionary(catalog, mapping.dict)?) };
         search.dictionaries.entry(mapping.token).or_default().push(stemmer);
     }
     if is_headline {

@@ -1,9 +1,26 @@
-//! User-defined casts (manual, CREATE CAST): their DDL, and their use in place of a conversion through text.
+//! User-defined casts (manual, CREATE CAST). This file has their DDL.
 //!
-//! The rupg library's analyser knows only the built-in casts, so [`AnalyzerCatalog`] lists the others beside rupg's
-//! catalog. Where a statement needs one, `binding::casts` writes it into the statement's text.
+//! The rupg library's analyser knows only the built-in casts, and cannot be given more. So [`AnalyzerCatalog`] lists
+//! the others, and a pass before the analysis writes them out where PostgreSQL would apply them:
+//!
+//! ```text
+//!   INSERT INTO t VALUES ($1)       INSERT INTO t VALUES (CAST($1 AS public.mood))
+//!   SELECT n::grade FROM t          SELECT pg_object_17.grade_of(n)::grade AS n FROM t
+//!
+//!   sites     the places of the parse tree where values may be converted
+//!   probe     the types of their operands
+//!   choice    the casts that PostgreSQL's rules select for these types
+//!   writer    the edited text
+//! ```
+//!
+//! A stored definition keeps the edited text. So, as in PostgreSQL, it depends on the function and not on the cast.
 
-use rupg_analyze::{CastForm, Expr, ExprKind, Func, FuncForm, Query, is_binary_coercible, types};
+mod choice;
+pub(crate) mod probe;
+mod sites;
+mod writer;
+
+use rupg_analyze::{CastForm, Context, Expr, ExprKind, Func, FuncForm, Query, is_binary_coercible, types};
 use rupg_catalog::{Cast, ObjRef, PG_CAST, PG_PROC, PG_TYPE};
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
@@ -24,9 +41,13 @@ use crate::{
 };
 
 /// The values of `pg_cast.castcontext`.
-pub(crate) const IMPLICIT: u8 = b'i';
-pub(crate) const ASSIGNMENT: u8 = b'a';
-pub(crate) const EXPLICIT: u8 = b'e';
+const IMPLICIT: u8 = b'i';
+const ASSIGNMENT: u8 = b'a';
+const EXPLICIT: u8 = b'e';
+/// The values of `pg_cast.castmethod`.
+const BY_FUNCTION: u8 = b'f';
+const BY_TEXT: u8 = b'i';
+const BINARY: u8 = b'b';
 
 /// The entry of [`Object::others`] that marks a cast whose function replaces the automatic conversion to or from a
 /// string type.
@@ -37,11 +58,20 @@ fn invalid(message: &str) -> Error {
 }
 
 fn is_string(of: u32) -> bool {
-    types::category(of) == types::STRING
+    // The analyser takes the types of extensions for strings.
+    types::category(of) == types::STRING && base_type::exactly(of).is_none()
+}
+
+fn context_of(cast: &Cast) -> Context {
+    match cast.context {
+        IMPLICIT => Context::Implicit,
+        ASSIGNMENT => Context::Assignment,
+        _ => Context::Explicit,
+    }
 }
 
 /// Returns whether PostgreSQL converts between the two types through text even without a cast.
-pub(crate) fn has_string_side(cast: &Cast) -> bool {
+fn has_string_side(cast: &Cast) -> bool {
     is_string(cast.source) || is_string(cast.target)
 }
 
@@ -64,8 +94,27 @@ fn check_function(cast: &Cast) -> Result<()> {
     })
 }
 
-/// Fails with 0A000 for a cast that some statements would silently ignore.
-fn check_supported(cast: &Cast) -> Result<()> {
+/// Validates a cast WITHOUT FUNCTION. Fails with 0A000 unless the values of both types are stored as their text.
+fn check_binary(cast: &Cast) -> Result<()> {
+    let both = [cast.source, cast.target];
+    let [source, target] = both.map(|of| types::row(of).map(|row| (row.len, row.by_val, row.align)));
+    let has_kind = |kind: u8| both.iter().any(|of| types::row(*of).is_some_and(|row| row.kind == kind));
+    Err(match () {
+        _ if both.iter().all(|of| matches!(*of, oid::TEXT | oid::VARCHAR | oid::JSON | oid::XML)) => return Ok(()),
+        _ if both.iter().any(|of| base_type::exactly(*of).is_some()) => {
+            not_yet("a cast WITHOUT FUNCTION for a type of an extension")
+        }
+        _ if source != target => invalid("source and target data types are not physically compatible"),
+        _ if has_kind(b'c') => invalid("composite data types are not binary-compatible"),
+        _ if has_kind(b'e') => invalid("enum data types are not binary-compatible"),
+        _ if both.iter().any(|of| types::element(*of) != 0) => invalid("array data types are not binary-compatible"),
+        _ if has_kind(b'd') => invalid("domain data types must not be marked binary-compatible"),
+        _ => not_yet("a cast WITHOUT FUNCTION between types other than text, varchar, json and xml"),
+    })
+}
+
+/// Fails with 0A000 for a cast that some statements would silently ignore. `others` are the existing casts.
+fn check_supported(cast: &Cast, others: &[Cast]) -> Result<()> {
     let is_caseless = |of: u32| base_type::exactly(of).is_some_and(|base| base.is_text);
     if is_caseless(cast.source) || is_caseless(cast.target) {
         return Err(not_yet("a cast from or to citext"));
@@ -82,7 +131,18 @@ fn check_supported(cast: &Cast) -> Result<()> {
             types::name(cast.source)
         )));
     }
-    Ok(())
+    // A cast WITH INOUT is written as two casts by way of `text`, which must not call functions.
+    let intercepts = |function: &Cast, inout: &Cast| {
+        let steps = [(inout.source, oid::TEXT), (oid::TEXT, inout.target)];
+        function.func != 0
+            && inout.func == 0
+            && !has_string_side(inout)
+            && steps.contains(&(function.source, function.target))
+    };
+    match others.iter().any(|other| intercepts(cast, other) || intercepts(other, cast)) {
+        true => Err(not_yet("a cast WITH INOUT beside a cast function between one of its types and text")),
+        false => Ok(()),
+    }
 }
 
 impl AnalyzerCatalog {
@@ -137,16 +197,17 @@ impl AnalyzerCatalog {
     /// Returns the CREATE CAST statement of the cast with this object id, with qualified names.
     pub(crate) fn cast_statement(&self, id: u32) -> Option<String> {
         let (cast, (source, target)) = (self.cast(id)?, self.cast_type_names(id, &[])?);
-        let method = match cast.func {
-            0 => "INOUT".to_owned(),
-            function => format!("FUNCTION {}", self.name_at(Address::new(PG_PROC, function), &[])?),
+        let method = match cast.method {
+            BINARY => "WITHOUT FUNCTION".to_owned(),
+            BY_TEXT => "WITH INOUT".to_owned(),
+            _ => format!("WITH FUNCTION {}", self.name_at(Address::new(PG_PROC, cast.func), &[])?),
         };
         let context = match cast.context {
             IMPLICIT => " AS IMPLICIT",
             ASSIGNMENT => " AS ASSIGNMENT",
             _ => "",
         };
-        Some(format!("CREATE CAST ({source} AS {target}) WITH {method}{context}"))
+        Some(format!("CREATE CAST ({source} AS {target}) {method}{context}"))
     }
 
     /// Runs CREATE CAST or COMMENT ON CAST, and returns its warnings. Returns `None` for any other statement.
@@ -168,15 +229,18 @@ impl AnalyzerCatalog {
         let (source, target) = self.type_pair(Some(&Node::List(names.to_vec())), facts)?;
         let func = match create.func.clone().map(Node::ObjectWithArgs) {
             Some(node) => self.find(Class::Function, &TypedName { node, statement: String::new() }, facts)?,
-            None if create.inout => 0,
-            None => return Err(not_yet("CREATE CAST … WITHOUT FUNCTION")),
+            None => 0,
         };
         let context = match create.context {
             CoercionContext::COERCION_IMPLICIT => IMPLICIT,
             CoercionContext::COERCION_ASSIGNMENT => ASSIGNMENT,
             _ => EXPLICIT,
         };
-        let method = if func == 0 { b'i' } else { b'f' };
+        let method = match func {
+            0 if create.inout => BY_TEXT,
+            0 => BINARY,
+            _ => BY_FUNCTION,
+        };
         let cast = Cast { oid: self.catalog().next_oid(), source, target, func, context, method };
         let warning = self.check_cast(&cast, facts)?;
         // Statements call the function through its alias schema.
@@ -196,8 +260,10 @@ impl AnalyzerCatalog {
             let message = format!("{side} data type {} is a pseudo-type", types::name(of));
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
-        if cast.func != 0 {
-            check_function(cast)?;
+        match cast.method {
+            BY_FUNCTION => check_function(cast)?,
+            BINARY if builtin::cast(cast.source, cast.target).is_none() => check_binary(cast)?,
+            _ => {}
         }
         if cast.source == cast.target {
             return Err(invalid("source data type and target data type are the same"));
@@ -207,7 +273,7 @@ impl AnalyzerCatalog {
             let message = format!("cast from type {source} to type {target} already exists");
             return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
         }
-        check_supported(cast)?;
+        check_supported(cast, &self.casts)?;
         Ok(side_of_kind(b'd').map(|(side, _)| {
             let message = format!("cast will be ignored because the {side} data type is a domain");
             Error::new(SqlState::WRONG_OBJECT_TYPE, message)
@@ -261,14 +327,23 @@ impl AnalyzerCatalog {
     }
 
     /// If `expr` converts a value through text where a user-defined cast has a function, returns that cast.
-    pub(crate) fn cast_in_place_of(&self, expr: &Expr) -> Option<&Cast> {
+    fn cast_in_place_of(&self, expr: &Expr) -> Option<&Cast> {
         let ExprKind::CoerceViaIo(operand, form) = &expr.kind else { return None };
         let applies = |cast: &&Cast| cast.func != 0 && (*form == CastForm::Explicit || cast.context != EXPLICIT);
         self.casts.first().and_then(|_| self.cast_between(types::base(operand.ty), expr.ty)).filter(applies)
     }
 
-    /// Replaces the conversions through text in a user's statement with the functions of user-defined casts. Views and
-    /// stored expressions, which have no source positions, keep the meaning that they had at their creation.
+    /// Fails with 0A000 if a new definition still has a conversion through text that a cast's function must replace.
+    pub(crate) fn check_without_casts(&self, conversions: &[Expr], facts: &SessionSnapshot) -> Result<()> {
+        match facts.user.authority.is_some() && conversions.iter().any(|own| self.cast_in_place_of(own).is_some()) {
+            true => Err(not_yet("a user-defined cast in this part of a definition").with_hint("Call its function.")),
+            false => Ok(()),
+        }
+    }
+
+    /// Calls the functions of user-defined casts where an analysed statement of a user still converts through text, as
+    /// a PL/pgSQL assignment does. Views and stored expressions, which have no source positions, keep the meaning that
+    /// they had at their creation.
     pub(crate) fn apply_casts(&self, query: &mut Query) {
         if self.casts.is_empty() {
             return;
@@ -277,7 +352,7 @@ impl AnalyzerCatalog {
         each_own_expr(query, &mut |expr| {
             if let Some(oid) = self.cast_in_place_of(expr).map(|cast| cast.func)
                 && let ExprKind::CoerceViaIo(operand, _) = &expr.kind
-                && (operand.place().is_some() || matches!(operand.kind, ExprKind::CaseTest))
+                && (operand.place().is_some() || matches!(operand.kind, ExprKind::CaseTest | ExprKind::Param(_)))
             {
                 let (args, form) = (vec![Expr::clone(operand)], FuncForm::ExplicitCast);
                 expr.kind = ExprKind::Func(Func { oid, args, form, variadic: false, retset: false });

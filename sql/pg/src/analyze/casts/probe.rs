@@ -1,0 +1,200 @@
+//! Finds out the types of the operands of sites.
+//!
+//! The analyser returns nothing for a statement that lacks a cast. But it asks its environment for the value of each
+//! literal, and says which type it wants. So each operand `x` is replaced with `probe(x, '<number>')`, where the
+//! function takes two arguments of one type. The environment then learns the type of `x` in its real scope.
+
+use std::{cell::RefCell, collections::BTreeMap, sync::Once};
+
+use rupg_analyze::{Env, figure_colname};
+use rupg_catalog::Catalog;
+use rupg_common::{Error, Result, SqlState};
+use rupg_pgcatalog::builtin::{self, ProcRow};
+use rupg_sql::nodes::{A_Const, FuncCall, Node, TypeCast, TypeName};
+use rupg_types::{Value, oid};
+
+use super::{
+    choice::Chooser,
+    sites::{Rule, Site, each_site, parts},
+};
+use crate::{
+    compat::source::scope::is_star,
+    oids::{OWN_FUNCTIONS, PLPGSQL},
+    parse::{in_lists, json_subscripts},
+};
+
+/// The name of the probe function, and the start of its literal. No SQL text can contain the NUL.
+const PROBE: &str = "\0probe";
+/// The oid of the probe function, less [`OWN_FUNCTIONS`].
+const PROBE_OID: u32 = 9901;
+/// The maximum number of analyses of one statement. Each gets past one more call that needs an implicit cast.
+const MAX_ANALYSES: usize = 1024;
+
+/// How to analyse a piece of SQL.
+pub(crate) struct Subject<'a> {
+    /// The declared types of the parameters, if the analyser infers the others.
+    pub declared: Option<&'a [u32]>,
+    /// The types to which the results are assigned; see [`each_site`].
+    pub results: &'a [u32],
+    /// Analyses a variant of the parse tree in an environment. Its outcome does not matter.
+    pub analyse: &'a dyn Fn(Node, &dyn Env),
+}
+
+/// The base type of each operand that an analysis has reached, by its number in the order of [`each_site`].
+pub(super) type OperandTypes = BTreeMap<usize, u32>;
+
+/// An environment that records the types of the probes.
+struct Recorder<'a> {
+    env: &'a dyn Env,
+    types: RefCell<OperandTypes>,
+}
+
+impl Env for Recorder<'_> {
+    fn search_path(&self) -> Vec<u32> {
+        self.env.search_path()
+    }
+    fn namespace(&self, name: &str) -> Option<u32> {
+        self.env.namespace(name)
+    }
+    fn database(&self) -> String {
+        self.env.database()
+    }
+    fn catalog(&self) -> Option<&Catalog> {
+        self.env.catalog()
+    }
+    fn transition_table(&self, name: &str) -> Option<u32> {
+        self.env.transition_table(name)
+    }
+    fn input(&self, of: u32, text: &str, type_mod: i32) -> Result<Value> {
+        let Some(number) = text.strip_prefix(PROBE).and_then(|number| number.parse().ok()) else {
+            return self.env.input(of, text, type_mod);
+        };
+        self.types.borrow_mut().insert(number, of);
+        Ok(Value::Null)
+    }
+}
+
+fn register() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        builtin::add_system_proc(ProcRow {
+            oid: OWN_FUNCTIONS + PROBE_OID,
+            name: PROBE,
+            nargs: 2,
+            argtypes: &[oid::ANYELEMENT, oid::ANYELEMENT],
+            rettype: oid::ANYELEMENT,
+            ..json_subscripts::row(OWN_FUNCTIONS, PLPGSQL)
+        });
+    });
+}
+
+fn probed(operand: Node, number: usize) -> Node {
+    let label = A_Const { val: Some(Node::String(format!("{PROBE}{number}").into())), isnull: false, location: -1 };
+    let args = vec![Some(operand), Some(Node::A_Const(Box::new(label)))];
+    let funcname = vec![Some(Node::String(PROBE.into()))];
+    Node::FuncCall(Box::new(FuncCall { funcname, args, location: -1, ..FuncCall::default() }))
+}
+
+/// Casts a value of any type to the type `to`, by way of `text`.
+fn retyped(operand: Node, to: u32) -> Node {
+    [oid::TEXT, to].into_iter().fold(operand, |operand, of| {
+        let name = TypeName { typeOid: of, typemod: -1, location: -1, ..TypeName::default() };
+        Node::TypeCast(Box::new(TypeCast { arg: Some(operand), typeName: Some(Box::new(name)), location: -1 }))
+    })
+}
+
+/// Gives each output column its name as an alias, which a probe around its expression would hide.
+fn pin_names(node: &mut Node) {
+    if let Node::ResTarget(target) = node
+        && target.name.is_none()
+        && !target.val.as_ref().is_some_and(is_star)
+    {
+        target.name = Some(figure_colname(target.val.as_ref()).into());
+    }
+    let mut inner = Vec::new();
+    parts(node, &mut inner);
+    inner.into_iter().for_each(pin_names);
+}
+
+impl Subject<'_> {
+    /// Returns the type of an operand that cannot be probed, because its context decides what it means.
+    fn evident_type(&self, operand: &Node) -> Option<u32> {
+        match operand {
+            Node::A_Const(it) => (it.isnull || matches!(it.val, Some(Node::String(_)))).then_some(oid::UNKNOWN),
+            Node::ParamRef(parameter) => {
+                let declared = self.declared?.get((parameter.number.unsigned_abs() as usize).wrapping_sub(1));
+                declared.is_none_or(|of| matches!(*of, 0 | oid::UNKNOWN)).then_some(oid::UNKNOWN)
+            }
+            Node::RowExpr(_) => Some(oid::RECORD),
+            Node::SetToDefault(_) | Node::CurrentOfExpr(_) => Some(oid::UNKNOWN),
+            other => is_star(other).then_some(oid::RECORD),
+        }
+    }
+
+    /// Calls `visit` for each site of `tree` to which a cast may apply, with the number of its first operand, and with
+    /// the types of its operands if all are known.
+    pub(super) fn each_candidate(
+        &self,
+        tree: &mut Node,
+        (chooser, types): (&Chooser<'_>, &OperandTypes),
+        visit: &mut dyn FnMut(Site<'_>, usize, Option<Vec<u32>>),
+    ) {
+        let mut next = 0;
+        each_site(tree, self.results, chooser.env, &mut |site| {
+            let are_evident = site.operands.iter().all(|operand| self.evident_type(operand).is_some());
+            if !are_evident && chooser.may_apply(&site.rule, site.operands.len()) {
+                let (first, numbered) = (next, site.operands.iter().zip(next..));
+                let known = numbered.map(|(operand, at)| self.evident_type(operand).or(types.get(&at).copied()));
+                let known = known.collect();
+                next += site.operands.len();
+                visit(site, first, known);
+            }
+        });
+    }
+
+    /// Returns a copy of `tree` with probes, in which the operands have the types that the casts give them as far as
+    /// `types` tells. Also returns the number of each probe, with that type.
+    fn with_probes(
+        &self,
+        tree: &Node,
+        chooser: &Chooser<'_>,
+        types: &OperandTypes,
+    ) -> (Node, Vec<(usize, Option<u32>)>) {
+        let (mut tree, mut probes) = (tree.clone(), Vec::new());
+        pin_names(&mut tree);
+        self.each_candidate(&mut tree, (chooser, types), &mut |site, first, known| {
+            let chosen = known.and_then(|known| chooser.conversions(&site.rule, &known).ok()).unwrap_or_default();
+            for (at, operand) in site.operands.into_iter().enumerate().filter(|(_, it)| self.evident_type(it).is_none())
+            {
+                let to = match site.rule {
+                    Rule::Target(to, _) => Some(to),
+                    _ => chosen.get(at).copied().flatten().map(|conversion| conversion.result()),
+                };
+                let probe = probed(std::mem::replace(operand, Node::List(Vec::new())), first + at);
+                *operand = to.into_iter().fold(probe, retyped);
+                probes.push((first + at, to));
+            }
+        });
+        (tree, probes)
+    }
+
+    /// Returns the types of the operands in `tree` to which a cast may apply. Those behind a mistake in the statement
+    /// are missing. Fails with 54001 if that takes too many analyses.
+    pub(super) fn operand_types(&self, tree: &Node, chooser: &Chooser<'_>) -> Result<OperandTypes> {
+        register();
+        let (mut types, mut analysed) = (OperandTypes::new(), Vec::new());
+        for _ in 0..MAX_ANALYSES {
+            let (mut variant, probes) = self.with_probes(tree, chooser, &types);
+            if probes == analysed {
+                return Ok(types);
+            }
+            in_lists::spell_out(&mut variant);
+            let recorder = Recorder { env: chooser.env, types: RefCell::default() };
+            (self.analyse)(variant, &recorder);
+            (types, analysed) = (recorder.types.into_inner(), probes);
+        }
+        let message =
+            format!("a statement can have at most {MAX_ANALYSES} calls that need user-defined implicit casts");
+        Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message))
+    }
+}
