@@ -4,9 +4,8 @@
 //!   ParsedStatement ── Utility::of ──► CreateTable, AlterTable, CreateIndex …   names unresolved; expressions as text
 //! ```
 //!
-//! Every clause of the parse tree becomes a field or an error. Only clauses that tune PostgreSQL's storage are ignored:
-//! the default tablespace, the access method `heap`, column compression, and UNLOGGED on a sequence. Error positions
-//! are byte offsets into the parsed text.
+//! Every clause of the parse tree becomes a field or an error. Only the default tablespace and the access method `heap`
+//! are ignored. Error positions are byte offsets into the parsed text.
 
 pub mod access;
 mod alter_table;
@@ -40,6 +39,7 @@ pub use self::{
     name::{RelationName, TypeName},
     sequence::{AlterSequence, CreateSequence, SequenceOptions},
     storage::Parameter,
+    tag::DropOfNothing,
 };
 use crate::parse::parsed::ParsedStatement;
 use source::Source;
@@ -220,7 +220,7 @@ mod tests {
     fn refusals_name_the_feature() {
         for (text, feature) in [
             ("create text search template t (lexize = f)", "CREATE TEXT SEARCH TEMPLATE"),
-            ("drop /* table */ foreign data wrapper w", "DROP FOREIGN DATA WRAPPER"),
+            ("drop /* table */ access method m", "DROP ACCESS METHOD"),
             ("alter event trigger e rename to f", "ALTER EVENT TRIGGER"),
             ("create or replace trusted language l handler h", "CREATE LANGUAGE"),
             ("alter table t disable rule r", "ALTER TABLE … DISABLE RULE"),
