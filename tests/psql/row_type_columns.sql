@@ -10,7 +10,9 @@ CREATE TRIGGER keep AFTER UPDATE ON item FOR EACH ROW EXECUTE FUNCTION keep();
 INSERT INTO item VALUES (1, 'pen', 'sad', 1.5);
 UPDATE item SET name = 'ink', mood = 'glad';
 INSERT INTO history (was) VALUES ('(2,"a b",,2.345)'), (ROW(3, 'c', 'glad', NULL)), (NULL);
+\set VERBOSITY sqlstate
 INSERT INTO history (was) VALUES ('(0,a,,)');
+\set VERBOSITY default
 INSERT INTO history (was.name) VALUES ('too long');
 UPDATE history SET was.price = 9 WHERE (was).id = 3;
 COPY history (was) FROM STDIN;
@@ -22,7 +24,7 @@ PREPARE find(item) AS SELECT at FROM history WHERE was = $1;
 EXECUTE find('(1,pen,sad,1.50)');
 \d history
 CREATE UNIQUE INDEX ON history (was);
-INSERT INTO history (was) SELECT was FROM history WHERE at = 1;
+INSERT INTO history (was) SELECT was FROM history WHERE at = 2;
 CREATE VIEW names AS SELECT at, (was).name FROM history;
 CREATE TABLE copied AS SELECT item FROM item;
 SELECT pg_typeof(item), item FROM copied;
@@ -39,7 +41,7 @@ ALTER TYPE mood RENAME VALUE 'sad' TO 'blue';
 SELECT pg_typeof(was), to_jsonb(was) FROM history WHERE at = 1;
 SELECT * FROM names WHERE at = 1;
 DROP TYPE mood CASCADE;
-SELECT was, versions, change, (TABLE copied) FROM history WHERE at = 1;
+SELECT was, versions, change, (TABLE copied) AS copied FROM history WHERE at = 1;
 -- What the row type's users forbid.
 DROP TABLE copied;
 ALTER TABLE history DROP versions, DROP change;
@@ -53,3 +55,10 @@ DROP TYPE change;
 DROP TABLE article;
 DROP TABLE article CASCADE;
 SELECT * FROM history WHERE at = 1;
+
+CREATE TEMPORARY TABLE fullname (first text, last text);
+CREATE TEMPORARY TABLE people (name fullname);
+INSERT INTO people VALUES ('(Joe,Blow)');
+ALTER TABLE fullname ADD suffix text;
+SELECT name, (name).last FROM people;
+DISCARD TEMPORARY;

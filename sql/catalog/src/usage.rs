@@ -24,6 +24,7 @@ pub fn tables_using(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = 
         let mut texts =
             table.expressions().chain(table.expression_indexes.iter().map(|index| index.definition.as_str()));
         is_typed
+            || table.family.of_type().and_then(object_of) == Some(id)
             || table.collation_ids().any(|own| own == id)
             || table.family.callable.named().contains(&id)
             || texts.any(|text| names.iter().any(|name| text.contains(name)))

@@ -37,6 +37,8 @@ CREATE TABLE visit (id serial, day date NOT NULL, n int, "order" jsonb DEFAULT '
 CREATE INDEX visit_n ON visit (n);
 CREATE TABLE visit_2024 PARTITION OF visit FOR VALUES FROM ('2024-01-01') TO ('2025-01-01');
 CREATE TABLE visit_other PARTITION OF visit DEFAULT;
+CREATE TABLE a_history (was author, editions book[]);
+CREATE TABLE shop.shelves OF shop.place (shelf PRIMARY KEY, "at" DEFAULT 'top');
 CREATE TABLE base (a int);
 CREATE TABLE heir (b int) INHERITS (base);
 CREATE TABLE shop.stay (room int, first date, last date, gone bool, EXCLUDE (last WITH =) DEFERRABLE,
@@ -60,6 +62,7 @@ INSERT INTO author (name, born) VALUES ('Ada', '1815-12-10'), (E'tab\\tand "quot
 INSERT INTO book (title, author) VALUES ('Notes', 1), ('More', 2);
 INSERT INTO visit (day, n) VALUES ('2024-05-05', 1), ('2030-01-01', 2);
 INSERT INTO heir VALUES (1, 2);
+INSERT INTO a_history SELECT ROW(7, 'a "b"', NULL, NULL)::author, array_agg(book ORDER BY id) FROM book;
 SELECT nextval('shop.tickets');
 REFRESH MATERIALIZED VIEW shop.counts;
 """
@@ -67,6 +70,7 @@ REFRESH MATERIALIZED VIEW shop.counts;
 QUESTIONS = """
 SELECT * FROM shop.sale;
 SELECT * FROM shop.sold;
+SELECT (was).name, editions FROM public.a_history;
 SELECT * FROM shop.counts;
 SELECT tableoid::regclass, * FROM public.visit ORDER BY day;
 INSERT INTO shop.sale (kind, buyer) VALUES ('verse', 'Max') RETURNING *;

@@ -43,6 +43,7 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
     {
         rows(&old, sql).await;
     }
+    rows(&old, "CREATE TABLE history AS SELECT people AS was, xmin AS version FROM people").await;
     rows(&connect(&(from.connection() + " dbname=shop")).await.unwrap(), "CREATE TABLE goods AS SELECT 7 AS price")
         .await;
     let back_up = || json(from.command("backup").arg("--to").arg(&place));
@@ -73,6 +74,8 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
     rows(&new, "INSERT INTO people (name, mood) VALUES ('Cy', 'glad'); CREATE TABLE t ()").await;
     assert!(restore(to).unwrap().contains("restored before"));
     assert_eq!(rows(&new, "SELECT string_agg(note, ' ' ORDER BY note) FROM notes").await, "Ada Bob Cy");
+    let unchanged = "SELECT count(*) FROM history JOIN people ON was = people AND version = people.xmin";
+    assert_eq!(rows(&new, unchanged).await, "2");
     assert_eq!(refusal(&new, "INSERT INTO people (name) VALUES ('Ada')").await, "23505");
     assert_eq!(rows(&new, "SELECT count(*) FROM pg_class WHERE relname = 'scratch'").await, "0");
     assert_eq!(rows(&connect(&(to.connection() + " dbname=shop")).await.unwrap(), "TABLE goods").await, "7");

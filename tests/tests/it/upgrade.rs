@@ -25,6 +25,7 @@ const GATED: &[(u32, &str)] = &[
     (3, "CREATE TABLE history (was t)"),
     (3, "CREATE TYPE change AS (was t); CREATE TABLE changes (c change)"),
     (3, "CREATE TEXT SEARCH CONFIGURATION words (COPY = english)"),
+    (3, "CREATE TYPE pair AS (a int, b int); CREATE TABLE pairs OF pair"),
     (3, "SELECT lo_create(0)"),
     (3, "CREATE EXTENSION ltree"),
     (3, "SELECT xmin FROM t"),

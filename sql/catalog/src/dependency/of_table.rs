@@ -44,6 +44,7 @@ impl DependencyCollector<'_> {
         let [row, array] = [row_type(own.oid), row_type_array(own.oid)].map(|oid| Address::new(PG_TYPE, oid));
         self.rows.add(row, Internal, [own]);
         self.rows.add(array, Internal, [row]);
+        self.rows.add(own, Normal, table.family.of_type().map(|oid| Address::new(PG_TYPE, oid)));
         let parents = table.family.parents.iter().map(|id| Address::relation(oids::of(*id)));
         self.rows.add(own, if table.family.partition.is_some() { Auto } else { Normal }, parents);
         if let Some(key) = &table.family.partitioned_by {

@@ -47,6 +47,8 @@ pub enum AnnotationKind {
     KeyParameters = 22,
     /// The ids of the columns after the primary key's INCLUDE, comma-separated.
     KeyIncluded = 23,
+    /// The oid of the composite type of a typed table (`reloftype`).
+    OfType = 30,
 }
 
 /// The `part` value for an annotation on the table as a whole. Any other `part` is the id of a column, an index or a
@@ -61,6 +63,11 @@ fn key(topic: AnnotationKind, part: u32) -> u64 {
 }
 
 impl TableRelationships {
+    /// Returns the oid of the composite type that a typed table is made of.
+    pub fn of_type(&self) -> Option<u32> {
+        self.annotations.get(&key(AnnotationKind::OfType, WHOLE))?.parse().ok()
+    }
+
     /// Returns true if some part of the table has an annotation of this kind.
     pub(crate) fn has_annotation(&self, topic: AnnotationKind) -> bool {
         self.annotations.range(key(topic, 0)..=key(topic, u32::MAX)).next().is_some()

@@ -105,7 +105,7 @@ fn push_relation(rows: &mut SystemTable, relation: &Relation<'_>) {
         ("relname", text(relation.name)),
         ("relnamespace", oid(relation.namespace)),
         ("reltype", oid(if has_type { pg::oids::row_type(relation.oid) } else { 0 })),
-        ("reloftype", oid(0)),
+        ("reloftype", oid(relation.family.and_then(TableRelationships::of_type).filter(|_| has_type).unwrap_or(0))),
         ("relowner", oid(oids::OWNER)),
         ("relam", oid(relation.method)),
         ("relfilenode", oid(if matches!(relation.kind, "v" | "I") { 0 } else { relation.oid })),

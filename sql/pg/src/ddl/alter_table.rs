@@ -85,6 +85,8 @@ pub enum AlterAction {
     Inherit(RelationName),
     /// NO INHERIT, with the parent table to remove.
     NoInherit(RelationName),
+    /// OF with its composite type, or NOT OF.
+    OfType(Option<RelationName>),
     /// ENABLE or DISABLE TRIGGER, with the keywords that precede TRIGGER, such as ENABLE REPLICA.
     SwitchTriggers(TriggerSelection, &'static str),
     /// A subcommand that tunes PostgreSQL's storage or planner, such as SET STATISTICS.
@@ -182,6 +184,7 @@ impl AlterAction {
                 | Self::Owner(_)
                 | Self::RowSecurity(_)
                 | Self::ForceRowSecurity(_)
+                | Self::OfType(_)
                 | Self::Hint(_)
         );
         !is_local && self.relative().is_none()
@@ -219,6 +222,8 @@ impl AlterAction {
             Self::Detach { .. } => "DETACH PARTITION",
             Self::Inherit(_) => "INHERIT",
             Self::NoInherit(_) => "NO INHERIT",
+            Self::OfType(Some(_)) => "OF",
+            Self::OfType(None) => "NOT OF",
             Self::SwitchTriggers(_, verb) => return format!("{verb} TRIGGER"),
             Self::Hint(_) => "SET",
         };
@@ -314,6 +319,8 @@ fn action(command: &AlterTableCmd, table: &str, tokens: Range<usize>, source: &S
         (T::AT_DetachPartitionFinalize, Some(Node::PartitionCmd(detach))) => {
             A::Detach { partition: source.relation(detach.name.as_deref())?, mode: DetachMode::Finalize }
         }
+        (T::AT_AddOf, Some(Node::TypeName(of))) => A::OfType(Some(source.name(&of.names)?)),
+        (T::AT_DropOf, _) => A::OfType(None),
         (T::AT_AddInherit, Some(Node::RangeVar(parent))) => A::Inherit(source.relation(Some(parent))?),
         (T::AT_DropInherit, Some(Node::RangeVar(parent))) => A::NoInherit(source.relation(Some(parent))?),
         (T::AT_EnableTrig, _) => A::SwitchTriggers(TriggerSelection::Named(name), "ENABLE"),
@@ -362,7 +369,9 @@ fn hint(command: &AlterTableCmd) -> Result<Hint> {
     Ok(match (command.subtype, &command.def) {
         (T::AT_SetRelOptions, Some(Node::List(list))) => Hint::Parameters(storage::parameters(list)),
         (T::AT_ResetRelOptions, Some(Node::List(list))) => Hint::Parameters(storage::reset_parameters(list)?),
-        (T::AT_SetOptions, Some(Node::List(list))) => Hint::ColumnParameters(required(name)?, storage::parameters(list)),
+        (T::AT_SetOptions, Some(Node::List(list))) => {
+            Hint::ColumnParameters(required(name)?, storage::parameters(list))
+        }
         (T::AT_ResetOptions, Some(Node::List(list))) => {
             Hint::ColumnParameters(required(name)?, storage::reset_parameters(list)?)
         }
@@ -387,8 +396,6 @@ fn unsupported(subcommand: T) -> Error {
     let words = match subcommand {
         T::AT_EnableRule | T::AT_EnableAlwaysRule | T::AT_EnableReplicaRule => "ENABLE RULE",
         T::AT_DisableRule => "DISABLE RULE",
-        T::AT_AddOf => "OF",
-        T::AT_DropOf => "NOT OF",
         T::AT_SetExpression => "SET EXPRESSION",
         T::AT_SetStatistics => "SET STATISTICS DEFAULT",
         T::AT_GenericOptions | T::AT_AlterColumnGenericOptions => "OPTIONS",

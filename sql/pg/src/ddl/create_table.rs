@@ -30,6 +30,8 @@ pub struct CreateTable {
     pub columns: Vec<ColumnDefinition>,
     /// The column and table constraints, in source order. NOT VALID is ignored, because a new table has no rows.
     pub constraints: Vec<Constraint>,
+    /// The composite type of a typed table (OF). `columns` then has only the options of some columns.
+    pub of_type: Option<RelationName>,
     /// The LIKE clauses.
     pub likes: Vec<LikeClause>,
     /// The tables of INHERITS, or the table of PARTITION OF.
@@ -107,13 +109,11 @@ impl CreateTable {
     }
 
     pub(super) fn read(node: &CreateStmt, source: &Source<'_>) -> Result<Self> {
-        if node.ofTypename.is_some() {
-            return Err(not_yet("a typed table (CREATE TABLE … OF)"));
-        }
         storage::check_tablespace(node.tablespacename.as_deref())?;
         storage::check_access_method(node.accessMethod.as_deref())?;
         let mut create = Self::empty(node.relation.as_deref(), &node.options, node.oncommit, source)?;
         create.if_not_exists = node.if_not_exists;
+        create.of_type = node.ofTypename.as_deref().map(|of| source.name(&of.names)).transpose()?;
         create.bound = node.partbound.as_deref().map(|bound| partition_bound(bound, source));
         create.partition_key = node.partspec.as_ref().map(|key| {
             let strategy = source.at(key.location) + ["PARTITION", "BY"].len();

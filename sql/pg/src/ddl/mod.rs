@@ -224,7 +224,6 @@ mod tests {
             ("alter event trigger e rename to f", "ALTER EVENT TRIGGER"),
             ("create or replace trusted language l handler h", "CREATE LANGUAGE"),
             ("alter table t disable rule r", "ALTER TABLE … DISABLE RULE"),
-            ("create table t of pair", "a typed table (CREATE TABLE … OF)"),
             ("create table t (a int, check (a > 0) not enforced)", "NOT ENFORCED"),
         ] {
             let error = read(text).unwrap_err();

@@ -347,6 +347,20 @@ impl AnalyzerCatalog {
         columns.filter(|(_, column)| !column.dropped).map(|(number, column)| (number, column.ty)).collect()
     }
 
+    /// Returns the name, type and type modifier of each attribute of the composite type with this object id. Fails with
+    /// 0A000 if one has a collation of its own.
+    pub fn attribute_definitions(&self, id: u32) -> Result<Vec<(String, u32, i32)>> {
+        let room = oids::of_object(id);
+        let own = self.catalog().relations().filter(|own| own.kind == RelKind::Composite && room.contains(&own.oid));
+        let definition = |column: &Column| match types::row(column.ty) {
+            Some(of) if column.collation != 0 && column.collation != of.collation => {
+                Err(crate::parse::parsed::not_yet("a typed table whose type has an attribute with COLLATE"))
+            }
+            _ => Ok((column.name.clone(), column.ty, column.typmod)),
+        };
+        own.flat_map(|relation| &relation.columns).filter(|column| !column.dropped).map(definition).collect()
+    }
+
     /// Returns the oid of the view, function or trigger with this object id.
     pub fn oid_of_object(&self, id: u32) -> Option<u32> {
         let (catalog, room) = (self.catalog(), oids::of_object(id));

@@ -176,7 +176,9 @@ fn change_other(
         }
         (AlterAction::Rename(name), _, Ok(old)) => sequence::rename(pending, old, name),
         (AlterAction::SetSchema(schema), _, Ok(old)) => sequence::move_to(pending, old, schema),
-        (AlterAction::Hint(Hint::Unlogged(unlogged)), _, Ok(old)) => sequence::set_unlogged(pending, old, Some(*unlogged)),
+        (AlterAction::Hint(Hint::Unlogged(unlogged)), _, Ok(old)) => {
+            sequence::set_unlogged(pending, old, Some(*unlogged))
+        }
         _ => Err(SqlError::unsupported(format!(
             "{} … {} of {} \"{}\"",
             alter.class.alter_tag(),
@@ -203,6 +205,7 @@ async fn run_passes(
         let table = Arc::clone(pending.catalog.by_id(table.id).unwrap_or(table));
         super::detach::check_alterable(&pending.catalog, &table, &action)?;
         inheritance::check(&pending.catalog, &table, &action)?;
+        super::typed_table::check_alterable(&pending.catalog, &table, &action)?;
         if let Some(notice) = skipped_column(&table, &action)? {
             notices.push(notice);
             continue;

@@ -20,6 +20,7 @@ pub fn gated_features(before: &CatalogSnapshot, pending: &PendingDdl) -> Vec<Fea
     };
     let uses = [
         (Feature::RowTypeColumns, pending.tables_since(before).any(has_row_type)),
+        (Feature::ExtendedObjects, pending.tables_since(before).any(|table| table.family.of_type().is_some())),
         (Feature::MixedForeignKeys, pending.tables_since(before).any(has_mixed_key)),
     ];
     uses.into_iter().filter_map(|(feature, is_used)| is_used.then_some(feature)).collect()

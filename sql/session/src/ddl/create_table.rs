@@ -55,6 +55,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
     };
     super::hint::set_parameters(&mut design.table, WHOLE, &create.parameters)?;
     design.table.annotate(AnnotationKind::Unlogged, WHOLE, create.unlogged.then(String::new));
+    super::typed_table::annotate(&mut design.table, create.of_type.as_ref(), &pending.catalog)?;
     for (at, definition) in create.columns.iter().enumerate() {
         column::annotate(&pending.catalog, &mut design.table, at, definition)?;
     }
@@ -184,10 +185,14 @@ pub(super) fn owned_sequence(
 }
 
 /// Builds a table's descriptor without assigning ids, so that CREATE TABLE … SPLIT can validate its split points first.
-/// Fails with 0A000 for LIKE, INHERITS or partitioning.
+/// Fails with 0A000 for OF, LIKE, INHERITS or partitioning.
 pub fn described(create: &CreateTable, catalog: &CatalogSnapshot) -> SqlResult<TableDescriptor> {
-    if !create.likes.is_empty() || !create.parents.is_empty() || create.partition_key.is_some() {
-        return Err(SqlError::unsupported("CREATE TABLE … SPLIT with LIKE, INHERITS or partitions"));
+    if !create.likes.is_empty()
+        || !create.parents.is_empty()
+        || create.partition_key.is_some()
+        || create.of_type.is_some()
+    {
+        return Err(SqlError::unsupported("CREATE TABLE … SPLIT with OF, LIKE, INHERITS or partitions"));
     }
     let name = (catalog.creation_schema(&create.name, create.temporary)?, create.name.name.clone());
     describe(create, name, catalog).map(|design| design.table)
@@ -316,7 +321,8 @@ impl Key {
 
 /// Resolves a table's PRIMARY KEY clause.
 pub fn read_key(primary: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<Key> {
-    let UniqueClause { name, columns, deferral, hash_shards, included, hints, .. } = index::read_unique(primary, columns)?;
+    let UniqueClause { name, columns, deferral, hash_shards, included, hints, .. } =
+        index::read_unique(primary, columns)?;
     Ok(Key { name, columns, deferral, hash_shards, included, hints })
 }
 

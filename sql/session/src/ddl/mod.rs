@@ -65,6 +65,7 @@ pub mod stored_type;
 pub mod template;
 pub mod truncate;
 pub mod type_name;
+pub mod typed_table;
 pub mod validate;
 
 use std::{collections::BTreeMap, sync::Arc};

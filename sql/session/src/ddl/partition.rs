@@ -48,6 +48,7 @@ fn not_partitioned(what: String) -> SqlError {
 
 /// Runs a CREATE TABLE without LIKE. Returns its notices.
 pub async fn create(place: DdlScope<'_>, pending: &mut PendingDdl, create: &CreateTable) -> SqlResult<Vec<SqlError>> {
+    let create = &*super::typed_table::with_columns(create, &pending.catalog)?;
     let schema = pending.catalog.creation_schema(&create.name, create.temporary)?;
     let name = RelationName::qualified(&schema, &create.name.name);
     let parents =

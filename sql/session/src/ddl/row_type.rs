@@ -6,6 +6,7 @@
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
+    relationships::OnCommit,
     types::{ColumnType, PgType},
     user_types,
 };
@@ -14,13 +15,10 @@ use pg::ObjectKind;
 use super::{PendingDdl, domain};
 
 /// If `oid` is a table's row type or its array, makes it known to the session and returns it. Fails with 0A000 if the
-/// type contains the row type of a temporary table or of a view.
+/// type contains the row type of a view.
 pub(super) fn load(oid: u32, catalog: &CatalogSnapshot) -> SqlResult<Option<PgType>> {
     let is_view = |id: &u32| catalog.object(*id).is_some_and(|object| object.kind == ObjectKind::View);
     for part in catalog.parts_of_type(oid) {
-        if catalog.by_id(part).is_some_and(|table| table.is_temporary()) {
-            return Err(SqlError::unsupported("a column with the row type of a temporary table"));
-        }
         if catalog.object(part).is_some_and(|object| object.objects.iter().any(is_view)) {
             return Err(SqlError::unsupported("a column whose type contains the row type of a view"));
         }
@@ -49,13 +47,24 @@ pub(super) fn check_unused(table: &TableDescriptor, catalog: &CatalogSnapshot) -
 
 /// Makes the commit fail with 40001 if another transaction changes a table whose row type the statement has given to a
 /// column. The values that this transaction stores would have the old fields.
-pub fn expect_unchanged(before: &CatalogSnapshot, pending: &mut PendingDdl) {
+///
+/// Fails with 0A000 if the column would outlive a temporary table whose row type it has.
+pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<()> {
     let mut parts = Vec::new();
     for table in pending.tables_since(before) {
         let old = before.by_id(table.id).map_or(&[][..], |old| &old.columns[..]);
         let types = table.columns.iter().map(|column| column.column_type);
         let added = types.filter(|new| old.iter().all(|old| old.column_type != *new));
-        parts.extend(added.flat_map(|new| pending.catalog.parts_of_type(new.pg_type.oid())));
+        for id in added.flat_map(|new| pending.catalog.parts_of_type(new.pg_type.oid())) {
+            let is_short_lived = |part: &Table| {
+                part.is_temporary() && (!table.is_temporary() || part.family.on_commit == OnCommit::Drop)
+            };
+            if pending.catalog.by_id(id).is_some_and(is_short_lived) {
+                return Err(SqlError::unsupported("a column that outlives the temporary table whose row type it has"));
+            }
+            parts.push(id);
+        }
     }
     parts.into_iter().for_each(|id| pending.expect(id));
+    Ok(())
 }

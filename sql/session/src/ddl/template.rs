@@ -115,8 +115,8 @@ impl Renumbering {
             let collation = old.declared_collation(column).map(|oid| self.oid(oid).to_string());
             table.annotate(AnnotationKind::Collation, column.id, collation);
         }
-        for topic in [AnnotationKind::ReplicaIdentity, AnnotationKind::Cluster] {
-            table.annotate(topic, WHOLE, old.annotation(topic, WHOLE).map(|index| self.oid_in(index)));
+        for topic in [AnnotationKind::ReplicaIdentity, AnnotationKind::Cluster, AnnotationKind::OfType] {
+            table.annotate(topic, WHOLE, old.annotation(topic, WHOLE).map(|oid| self.oid_in(oid)));
         }
         table
     }

@@ -13,7 +13,7 @@ use pg::{
 };
 
 /// Resolves the type name of a column. Fails with 42704 for an unknown type, 3F000 for an unknown schema, 22023 for
-/// invalid modifiers, and 0A000 for the row type of a view, a system table or a temporary table.
+/// invalid modifiers, and 0A000 for the row type of a view or a system table.
 pub fn resolve(type_name: &TypeName, catalog: &CatalogSnapshot) -> SqlResult<ColumnType> {
     let (oid, type_mod) = match type_name {
         TypeName::Resolved(oid, type_mod) => (*oid, *type_mod),

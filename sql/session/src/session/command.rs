@@ -583,13 +583,14 @@ impl Session {
         }
         let applied = self.apply(&mut pending, statement, transaction).boxed().await;
         // A failed statement may already have registered a changed type, so restore the old type definitions.
+        let applied = applied.and_then(|tag| ddl::typed_table::check_types(&before, &pending).map(|()| tag));
         let tag = applied.and_then(|tag| object::check_changed(&before, &pending).map(|()| tag)).inspect_err(|_| {
             if !pending.changes.put_objects.is_empty() {
                 catalog::user_types::learn(&before);
             }
         })?;
         owner::settle(&before, &mut pending)?;
-        ddl::row_type::expect_unchanged(&before, &mut pending);
+        ddl::row_type::settle(&before, &mut pending)?;
         foreign_key::settle(&before, &mut pending)?;
         comment::settle(&before, &mut pending);
         let features = ddl::cluster_version::gated_features(&before, &pending);
