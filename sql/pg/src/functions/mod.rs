@@ -14,5 +14,6 @@ pub(crate) mod json_rows;
 pub mod operators;
 pub mod overrides;
 pub mod partition_tree;
+pub(crate) mod record_image;
 pub(crate) mod sizes;
 pub(crate) mod trigger_functions;
