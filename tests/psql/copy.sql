@@ -152,3 +152,7 @@ DROP VIEW v;
 DROP SEQUENCE s;
 DROP TABLE t;
 DROP FUNCTION fired;
+
+CREATE TABLE filtered (a int);
+\set VERBOSITY sqlstate
+COPY filtered FROM STDIN WHERE a IN (SELECT 1);

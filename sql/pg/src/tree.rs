@@ -241,7 +241,7 @@ pub fn given(columns: Vec<Column>) -> Relation {
 }
 
 /// Returns whether the expression contains a subquery.
-pub(crate) fn has_subquery(expr: &Expr) -> bool {
+pub fn has_subquery(expr: &Expr) -> bool {
     expr.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::SubLink(_)).then_some(())).is_some()
 }
 

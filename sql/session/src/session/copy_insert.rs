@@ -5,7 +5,7 @@ use std::{borrow::Cow, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, Table, analyzer_catalog,
-    error::{SqlError, SqlResult},
+    error::{SqlError, SqlResult, SqlState},
     name::quoted,
     types::{Datum, values},
 };
@@ -97,6 +97,10 @@ impl CopyInsert {
             SqlResult::Ok(statement.check_privileges().map(|()| statement)?)
         };
         let filter = filter.map(|sql| analyze(&sql, &all)).transpose().map_err(SqlError::without_position)?;
+        if filter.iter().flat_map(|filter| &filter.query().filter).any(pg::tree::has_subquery) {
+            let message = "cannot use subquery in COPY FROM WHERE condition";
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
         let statement = analyze(&insert, &self.columns).map_err(SqlError::without_position)?;
         CachedQuery::new(statement.into_copy(ALIAS, filter), insert.into(), &catalog)
     }
