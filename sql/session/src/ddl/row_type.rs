@@ -48,10 +48,24 @@ pub(super) fn check_unused(table: &TableDescriptor, catalog: &CatalogSnapshot) -
 /// Makes the commit fail with 40001 if another transaction changes a table whose row type the statement has given to a
 /// column. The values that this transaction stores would have the old fields.
 ///
-/// Fails with 0A000 if the column would outlive a temporary table whose row type it has.
+/// Fails with 0A000 if the column would outlive a temporary table whose row type it has, and for an index
+/// expression of a row type that no column of its table has.
 pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<()> {
     let mut parts = Vec::new();
     for table in pending.tables_since(before) {
+        let mut keys = table.expression_indexes.iter().flat_map(|index| &index.keys);
+        // Only the tables with such columns are rewritten when a row type changes.
+        let is_unfollowed = |oid: u32| {
+            let of_columns = |id: u32| domain::columns(&pending.catalog, id).any(|(user, _)| user.id == table.id);
+            pending
+                .catalog
+                .parts_of_type(oid)
+                .into_iter()
+                .any(|id| pending.catalog.by_id(id).is_some() && !of_columns(id))
+        };
+        if keys.any(|key| is_unfollowed(key.column_type.pg_type.oid())) {
+            return Err(SqlError::unsupported("an index expression of a row type that no column of the table has"));
+        }
         let old = before.by_id(table.id).map_or(&[][..], |old| &old.columns[..]);
         let types = table.columns.iter().map(|column| column.column_type);
         let added = types.filter(|new| old.iter().all(|old| old.column_type != *new));
