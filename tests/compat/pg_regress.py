@@ -1,79 +1,168 @@
 """Runs PostgreSQL's regression files on FlareDB and on PostgreSQL 15, and compares the output of each statement.
 
-    ./dev compat pg_regress [FILE …] [--sources FOLDER] [--differences FILE] [--reasons N]
+    ./dev compat pg_regress [FILE … | all] [--sources FOLDER] [--differences FOLDER] [--reasons N]
 
-The files come from Debian's source package of PostgreSQL 15, or from the unpacked sources in --sources. Each server runs them in the
-same order in one database. The default is the files about types, functions and queries; `ddl` selects those about schemas, and `all`
-PostgreSQL's whole schedule. Prints how many statements agree, and why the others differ. Row order is ignored without ORDER BY.
-EXPLAIN, C functions and psql's own commands run but are not compared.
+The default is PostgreSQL's schedule without the files in pg_regress_omitted.txt; `all` runs those too. Each server runs test_setup
+and then the files in one database, so a file that needs another's objects must be named after it. Prints how many statements agree,
+and how the others differ. Row order is ignored without ORDER BY. EXPLAIN, C functions and psql's own commands run but are not compared.
+
+The files come from Debian's source package of PostgreSQL 15, or from --sources. The sources and PostgreSQL's answers are cached.
 """
 
 import argparse
 import collections
 import contextlib
+import hashlib
+import json
 import os
 import pathlib
+import re
+import shutil
+import subprocess
 import tempfile
+import time
 
 from tests.compat.postgres_sources import fetch
-from tests.compat.psql_script import Script, agrees, answers, reason
+from tests.compat.psql_script import Answer, Script, agrees, answers, reason
 from tests.harness.servers import FlareDB, Postgres
 
-FILES = """boolean char name varchar text int2 int4 int8 oid float4 float8 bit numeric uuid money strings numerology date time timetz timestamp
-timestamptz interval inet macaddr macaddr8 rangetypes multirangetypes expressions unicode regex copy copyselect copydml insert insert_conflict
-select select_into select_distinct select_distinct_on select_implicit select_having subselect union case join aggregates arrays groupingsets
-update delete returning window with json jsonb jsonpath jsonb_jsonpath json_encoding prepare limit tsearch""".split()
-DDL_FILES = """create_table create_index create_view foreign_key triggers plpgsql domain enum privileges rowsecurity partition_join generated
-identity matview temp alter_table""".split()
+REGRESS = "src/test/regress"
+DATABASE = "regression"
+CACHE = pathlib.Path(os.environ.get("FLAREDB_CACHE_DIR") or pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "flaredb")
+# A message below the level of an error, with the lines that continue it.
+NOTICE = re.compile(r"^(?:NOTICE|WARNING|INFO):  .*\n(?:(?:DETAIL|HINT|CONTEXT):  |drop cascades to ).*\n(?:drop cascades to .*\n)*|^(?:NOTICE|WARNING|INFO):  .*\n", re.MULTILINE)
+# A function that the file defines to return a plan or a part of one. The group is its name.
+PLAN_FUNCTION = re.compile(r"\bcreate\s+(?:or\s+replace\s+)?function\s+(\w+).*\bexplain\b", re.IGNORECASE | re.DOTALL)
+KINDS = {
+    "value": "both succeed, with other rows",
+    "accepted": "only PostgreSQL fails",
+    "internal": "XX000, or no answer",
+    "refused": "0A000",
+    "error": "only FlareDB fails, with another code",
+    "message": "both fail in other words, or other notices",
+    "plan": "a function returns a plan or its estimates",
+}
 
 
 def arguments():
     parser = argparse.ArgumentParser(prog="./dev compat pg_regress", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("files", nargs="*", help="names without .sql")
     parser.add_argument("--sources", type=pathlib.Path, help="unpacked sources of PostgreSQL 15")
-    parser.add_argument("--differences", type=pathlib.Path, help="both answers of each statement that differs go there")
-    parser.add_argument("--reasons", type=int, default=40, help="how many kinds of differences are listed")
+    parser.add_argument("--differences", type=pathlib.Path, help="both answers of each statement that differs go there, as FILE.txt")
+    parser.add_argument("--reasons", type=int, default=40, help="how many of the most frequent errors are listed")
     return parser.parse_args()
 
 
-def schedule(tests):
-    lines = (tests / "parallel_schedule").read_text().splitlines()
-    return [name for line in lines if line.startswith("test: ") for name in line[6:].split() if name != "test_setup"]
+def cached_sources(folder):
+    """Returns the regression folder of Debian's sources, which the first call downloads into `folder`."""
+    cached = CACHE / "pg_regress" / "sources"
+    if not cached.exists():
+        cached.parent.mkdir(parents=True, exist_ok=True)
+        shutil.move(fetch(folder, REGRESS) / REGRESS, cached)
+    return cached
+
+
+def selected(tests, files):
+    """Returns the names of the files to run, in their order."""
+    if files not in ([], ["all"]):
+        return ["test_setup", *files]
+    schedule = [name for line in (tests / "parallel_schedule").read_text().splitlines() if line.startswith("test: ") for name in line[6:].split()]
+    lines = pathlib.Path(__file__).with_name("pg_regress_omitted.txt").read_text().splitlines()
+    omitted = {line.split("|")[0].strip() for line in lines if not line.startswith("#")}
+    return [name for name in schedule if files or name not in omitted]
+
+
+def run(server, scripts, folder):
+    """Yields the answers of each script, from a server that it starts."""
+    with server:
+        create = ["psql", "-Xq", "-h", "127.0.0.1", "-p", str(server.sql_port()), "-U", "postgres", "-c", f"CREATE DATABASE {DATABASE}"]
+        subprocess.run(create, check=True)
+        for script in scripts:
+            yield answers(script, server.sql_port(), folder, DATABASE)
+
+
+def expected(scripts, folder):
+    """Returns PostgreSQL's answers to each script. They depend on the earlier scripts, so the cache has one entry for the whole list."""
+    digest = hashlib.sha256(subprocess.run(["psql", "--version"], check=True, capture_output=True).stdout)
+    for text in (os.environ.get("PGOPTIONS", ""), *("".join(script.out) for script in scripts)):
+        digest.update(text.encode(errors="surrogateescape"))
+    cached = CACHE / "pg_regress" / f"{digest.hexdigest()[:16]}.json"
+    if not cached.exists():
+        found = list(run(Postgres(folder / "postgres", standbys=0), scripts, folder))
+        cached.parent.mkdir(parents=True, exist_ok=True)
+        cached.write_text(json.dumps(found))
+    return [{int(at): Answer(*answer) for at, answer in found.items()} for found in json.loads(cached.read_text())]
+
+
+def kind(statement, ours, theirs, plan_functions):
+    """Returns the key in `KINDS` for two answers that differ."""
+    if ours is None or (ours.failed() and ours.sqlstate == "XX000" != theirs.sqlstate):
+        return "internal"
+    if ours.failed():
+        return "refused" if ours.sqlstate == "0A000" != theirs.sqlstate else "message" if theirs.failed() else "error"
+    if theirs.failed():
+        return "accepted"
+    if plan_functions.intersection(re.findall(r"\w+", statement)):
+        return "plan"
+    return "message" if agrees(statement, NOTICE.sub("", ours.text), NOTICE.sub("", theirs.text)) else "value"
+
+
+def compare(script, ours, theirs):
+    """Returns how many statements were compared, and the number and kind of each one that differs."""
+    counted = [(at, statement) for at, statement in enumerate(script.statements) if statement is not None and at in theirs]
+    plan_functions = {match.group(1) for match in map(PLAN_FUNCTION.search, re.split(r"\\echo ~~", "".join(script.out))) if match}
+    differing = [(at, statement) for at, statement in counted if at not in ours or not agrees(statement, ours[at].text, theirs[at].text)]
+    return len(counted), [(at, kind(statement, ours.get(at), theirs[at], plan_functions)) for at, statement in differing]
+
+
+def describe(name, at, label, ours, theirs):
+    ours = ours or Answer("", "no answer")
+    return f"==== {name} {at}: {label} ({ours.sqlstate}, PostgreSQL {theirs.sqlstate})\n{ours.text}---- PostgreSQL\n{theirs.text}\n"
+
+
+def line(name, total, kinds, seconds):
+    agreed = total - kinds.total()
+    counts = "".join(f"{kinds[label] or '':>9}" for label in KINDS)
+    return f"{name:<22}{agreed:>6} of {total:<6}{100 * agreed / max(1, total):6.1f} %{counts}{seconds:9.1f}"
+
+
+def report(names, scripts, results, options):
+    """Prints a line for each file as its pair of answers arrives in `results`, and then the sums."""
+    print(f"{'':<46}{''.join(f'{label:>9}' for label in KINDS)}  seconds")
+    reasons, kinds, total = collections.Counter(), collections.Counter(), 0
+    start = last = time.monotonic()
+    for name, script, (ours, theirs) in zip(names, scripts, results):
+        count, differences = compare(script, ours, theirs)
+        found = collections.Counter(label for _, label in differences)
+        reasons.update(reason(ours.get(at), theirs[at]) for at, label in differences if label in ("internal", "refused", "error"))
+        kinds, total = kinds + found, total + count
+        if options.differences:
+            options.differences.mkdir(parents=True, exist_ok=True)
+            texts = (describe(name, at, label, ours.get(at), theirs[at]) for at, label in differences)
+            (options.differences / f"{name}.txt").write_text("".join(texts))
+        print(line(name, count, found, time.monotonic() - last), flush=True)
+        last = time.monotonic()
+    print(line("all", total, kinds, last - start), end="\n\n")
+    for label, meaning in KINDS.items():
+        print(f"{kinds[label]:>6}  {label}: {meaning}")
+    print()
+    for why, count in reasons.most_common(options.reasons):
+        print(f"{count:>6}  {why}")
 
 
 def main():
     options = arguments()
-    with contextlib.ExitStack() as stack:
-        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-regress-")))
-        # PostgreSQL runs as another user, who must be able to enter the folder.
+    with tempfile.TemporaryDirectory(prefix="flaredb-regress-") as name:
+        folder = pathlib.Path(name)
+        # PostgreSQL runs as another user, who must be able to enter the folder and read the data files.
         folder.chmod(0o755)
-        tests = (options.sources or fetch(folder, "src/test/regress")) / "src/test/regress"
-        names = {"": FILES, "ddl": DDL_FILES, "all": schedule(tests)}.get(" ".join(options.files), options.files)
-        servers = [FlareDB(folder / "flaredb", pinned=False, count=1), Postgres(folder / "postgres", standbys=0)]
-        servers = [stack.enter_context(server) for server in servers]
-        differences = stack.enter_context(open(options.differences or os.devnull, "w"))
-        compare(tests, names, servers, differences, options.reasons)
-
-
-def compare(tests, names, servers, differences, most):
-    reasons, total, agreed = collections.Counter(), 0, 0
-    for name in ["test_setup", *names]:
-        script = Script(tests / "sql" / f"{name}.sql")
-        ours, theirs = (answers(script, server.sql_port(), tests) for server in servers)
-        counted = [(at, statement) for at, statement in enumerate(script.statements) if statement is not None and at in theirs]
-        same = 0
-        for at, statement in counted:
-            if agrees(statement, ours.get(at), theirs[at]):
-                same += 1
-                continue
-            why = reason(ours.get(at), theirs[at])
-            reasons[why] += 1
-            differences.write(f"==== {name} {at}: {why}\n{ours.get(at)}---- PostgreSQL\n{theirs[at]}\n")
-        total, agreed = total + len(counted), agreed + same
-        print(f"{name:<20}{same:>6} of {len(counted):<6}{100 * same / max(1, len(counted)):6.1f} %", flush=True)
-    print(f"{'all':<20}{agreed:>6} of {total:<6}{100 * agreed / max(1, total):6.1f} %\n")
-    for why, count in reasons.most_common(most):
-        print(f"{count:>6}  {why}")
+        tests = options.sources / REGRESS if options.sources else cached_sources(folder)
+        shutil.copytree(tests / "data", folder / "data")
+        names = selected(tests, options.files)
+        scripts = [Script(tests / "sql" / f"{name}.sql") for name in names]
+        theirs = expected(scripts, folder)
+        with contextlib.closing(run(FlareDB(folder / "flaredb", pinned=False, count=1), scripts, folder)) as ours:
+            report(names, scripts, zip(ours, theirs), options)
 
 
 if __name__ == "__main__":

@@ -3,13 +3,24 @@
 import os
 import re
 import subprocess
+import typing
 
 # Time limits, many times what a statement and a file take on PostgreSQL.
 STATEMENT_SECONDS = 20
 FILE_SECONDS = 900
-MARK = re.compile(r"^\\echo ~~(\d+)~~\n~~\1~~\n", re.MULTILINE)
+MARK = re.compile(r"^\\echo ~~(\d+)~~ :SQLSTATE\n~~\1~~ (\S+)\n", re.MULTILINE)
 # FlareDB accepts some of PostgreSQL's parameters without using them, and says so. That is not a difference in the answer.
 NO_EFFECT = re.compile(r'^(?:psql:.*?: )?NOTICE:  parameter "[^"]*" has no effect in FlareDB\n', re.MULTILINE)
+
+
+class Answer(typing.NamedTuple):
+    """What psql printed for one statement, the echoed statement included, and its SQLSTATE."""
+
+    text: str
+    sqlstate: str
+
+    def failed(self):
+        return re.search(r"^(?:psql:.*?: )?(?:ERROR|FATAL):  ", self.text, re.MULTILINE) is not None
 
 
 class Script:
@@ -30,7 +41,7 @@ class Script:
         self.statements.append(body if counted else None)
         if not self.out[-1].endswith("\n"):
             self.out.append("\n")
-        self.out.append(f"\\echo ~~{len(self.statements) - 1}~~\n")
+        self.out.append(f"\\echo ~~{len(self.statements) - 1}~~ :SQLSTATE\n")
         self.begun = self.at
 
     def take(self, end):
@@ -115,7 +126,7 @@ class Script:
 
 
 def answers(script, port, folder, database="postgres"):
-    """Returns psql's output by statement number. Statements after a lost connection have no entry."""
+    """Returns an `Answer` by statement number. Statements after a lost connection have no entry."""
     command = ["psql", "-X", "-a", "-q", "-h", "127.0.0.1", "-p", str(port), "-U", "postgres", "-d", database]
     environment = {
         **os.environ,
@@ -134,27 +145,28 @@ def answers(script, port, folder, database="postgres"):
     found, start = {}, 0
     said = NO_EFFECT.sub("", said.decode(errors="replace"))
     for mark in MARK.finditer(said):
-        found[int(mark.group(1))] = said[start : mark.start()]
+        found[int(mark.group(1))] = Answer(said[start : mark.start()], mark.group(2))
         start = mark.end()
     return found
 
 
 def agrees(statement, ours, theirs):
+    """Compares two outputs. The order of their lines counts only if the statement has ORDER BY."""
     if ours == theirs:
         return True
-    if ours is None or theirs is None or re.search(r"\border\s+by\b", statement, re.IGNORECASE):
+    if re.search(r"\border\s+by\b", statement, re.IGNORECASE):
         return False
     return sorted(ours.splitlines()) == sorted(theirs.splitlines())
 
 
 def reason(ours, theirs):
-    """Summarises a difference without object names or numbers, so that similar differences are counted together."""
+    """Summarises the difference of two `Answer`s without object names or numbers, so that similar differences are counted together."""
     if ours is None:
         return "no answer"
-    error = re.search(r"^(?:psql:.*?: )?(ERROR|FATAL): +(.*)$", ours, re.MULTILINE)
+    error = re.search(r"^(?:psql:.*?: )?(ERROR|FATAL): +(.*)$", ours.text, re.MULTILINE)
     if error:
         return re.sub(r"\"[^\"]*\"|\d+", "…", error.group(2))[:110]
-    error = re.search(r"^ERROR: +(.*)$", theirs or "", re.MULTILINE)
+    error = re.search(r"^ERROR: +(.*)$", theirs.text, re.MULTILINE)
     if error:
-        return "taken, should be: " + re.sub(r"\"[^\"]*\"|\d+", "…", error.group(1))[:90]
+        return "should fail: " + re.sub(r"\"[^\"]*\"|\d+", "…", error.group(1))[:90]
     return "another result"

@@ -13,7 +13,6 @@ import contextlib
 import gzip
 import os
 import pathlib
-import re
 import subprocess
 import sys
 import tempfile
@@ -53,7 +52,6 @@ SCHEMAS = {
     "zabbix": ("zabbix-server-pgsql", "zabbix-server-pgsql/schema.sql.gz"),
     "chado": ("libchado-perl", "gmod/chado/modules/complete.sql"),
 }
-ERROR = re.compile(r"^(ERROR|FATAL):  ", re.MULTILINE)
 
 
 def fetched(name, folder):
@@ -88,10 +86,10 @@ def compare(name, servers, folder, differences):
     """Prints a line. Returns the share of PostgreSQL's statements that FlareDB takes."""
     script = fetched(name, folder)
     (ours, our_time, our_dump), (theirs, their_time, their_dump) = (run(name, script, server, folder) for server in servers)
-    counted = [at for at, answer in theirs.items() if script.statements[at] and not ERROR.search(answer)]
-    refused = [at for at in counted if at not in ours or ERROR.search(ours[at])]
+    counted = [at for at, answer in theirs.items() if script.statements[at] and not answer.failed()]
+    refused = [at for at in counted if at not in ours or ours[at].failed()]
     for at in refused:
-        print(f"==== {name} {at}: {reason(ours.get(at), theirs[at])}\n{ours.get(at)}", file=differences)
+        print(f"==== {name} {at}: {reason(ours.get(at), theirs[at])}\n{ours[at].text if at in ours else ''}", file=differences)
     lines = [f"+{line}" for line in (our_dump - their_dump).elements()] + [f"-{line}" for line in (their_dump - our_dump).elements()]
     print(f"==== {name}: the dump", *lines, sep="\n", file=differences, flush=True)
     share = 1 - len(refused) / len(counted)
