@@ -75,8 +75,10 @@ def selected(tests, files):
 def run(server, scripts, folder):
     """Yields the answers of each script, from a server that it starts."""
     with server:
-        create = ["psql", "-Xq", "-h", "127.0.0.1", "-p", str(server.sql_port()), "-U", "postgres", "-c", f"CREATE DATABASE {DATABASE}"]
-        subprocess.run(create, check=True)
+        psql = ["psql", "-Xq", "-h", "127.0.0.1", "-p", str(server.sql_port()), "-U", "postgres"]
+        # PostgreSQL runs with this login rule too. Without it, the first password of a role would make FlareDB ask for passwords.
+        trust = ["-c", "ALTER SYSTEM SET hba = 'host all all all trust'"] if isinstance(server, FlareDB) else []
+        subprocess.run([*psql, *trust, "-c", f"CREATE DATABASE {DATABASE}"], check=True)
         for script in scripts:
             yield answers(script, server.sql_port(), folder, DATABASE)
 

@@ -113,7 +113,10 @@ class Script:
         if re.search(r"\bcopy\b.*\bfrom\s+stdin\b", body, re.IGNORECASE | re.DOTALL):
             self.take(self.line_end())
             end = re.compile(r"^\\\.$", re.MULTILINE).search(self.text, self.at)
-            self.take(end.end() + 1 if end else len(self.text))
+            rows = self.text[self.at : end.start() if end else None]
+            # A COPY that is meant to fail has no rows. The next terminator is then that of a later COPY.
+            if not re.search(r"^(?:copy|select|insert|create|drop|alter|set|reset|rollback)\b.*;", rows, re.IGNORECASE | re.MULTILINE):
+                self.take(end.end() + 1 if end else len(self.text))
         elif re.search(r"\bcopy\b.*\bfrom\s+:'filename'", body, re.IGNORECASE | re.DOTALL):
             said = re.findall(r"\\set filename :abs_srcdir '/data/([^']*)'", self.text[: self.at])
             if said and (self.data / said[-1]).exists():
