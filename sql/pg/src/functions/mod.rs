@@ -16,3 +16,4 @@ pub mod overrides;
 pub mod partition_tree;
 pub(crate) mod sizes;
 pub(crate) mod trigger_functions;
+pub(crate) mod xpath;

@@ -1,0 +1,71 @@
+//! `xpath`, `xpath_exists` and `XMLEXISTS`: XPath 1.0 (W3C Recommendation of 16 November 1999) over an XML document.
+//!
+//! ```text
+//!   path ── syntax ──► Expr ──┐
+//!                             ├── evaluate ──► nodes, a string, a number or a boolean
+//!   xml ── document ──► Tree ─┘
+//! ```
+
+mod document;
+mod evaluate;
+mod library;
+mod syntax;
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_types::{Array, Value, escape_xml};
+
+use document::Tree;
+use library::{Context, Object};
+
+/// Implements `xpath(path, xml [, namespaces])`, which returns `xml[]`.
+pub(crate) fn values(arguments: &[Value]) -> Result<Value> {
+    let Some((tree, result)) = run(arguments)? else { return Ok(Value::Null) };
+    let texts = match result {
+        Object::Nodes(nodes) => nodes.into_iter().map(|node| tree.markup(node)).collect::<Result<_>>()?,
+        Object::Number(number) => {
+            let mut digits = Vec::new();
+            rupg_types::float8_out(number, 1, &mut digits);
+            vec![String::from_utf8_lossy(&digits).into_owned()]
+        }
+        other => vec![escape_xml(&other.string(&tree))],
+    };
+    Ok(Value::Array(Box::new(Array::one(texts.into_iter().map(|text| Some(Value::Text(text))).collect()))))
+}
+
+/// Implements `xpath_exists` and `XMLEXISTS`. As in PostgreSQL, any result but an empty node-set counts as true.
+pub(crate) fn exists(arguments: &[Value]) -> Result<Value> {
+    let is_found = |(_, result): (Tree, Object)| Value::Bool(!matches!(result, Object::Nodes(all) if all.is_empty()));
+    Ok(run(arguments)?.map_or(Value::Null, is_found))
+}
+
+/// Evaluates a path at the root of a document. Returns `None` if an argument is NULL.
+fn run(arguments: &[Value]) -> Result<Option<(Tree, Object)>> {
+    let (path, text, namespaces) = match arguments {
+        [Value::Text(path), Value::Text(text)] => (path, text, Vec::new()),
+        [Value::Text(path), Value::Text(text), Value::Array(pairs)] => (path, text, namespaces(pairs)?),
+        _ => return Ok(None),
+    };
+    if path.is_empty() {
+        return Err(Error::new(SqlState::DATA_EXCEPTION, "empty XPath expression"));
+    }
+    let tree = Tree::parse(text)?;
+    let result = Context { tree: &tree, node: Tree::ROOT, position: 1, size: 1 }.evaluate(&syntax::parse(path, &namespaces)?)?;
+    Ok(Some((tree, result)))
+}
+
+/// Reads a two-dimensional array as pairs of a prefix and a namespace URI.
+fn namespaces(pairs: &Array<Value>) -> Result<Vec<(&str, &str)>> {
+    if !pairs.values.is_empty() && !matches!(&pairs.dims[..], [_, second] if second.len == 2) {
+        return Err(Error::new(SqlState::DATA_EXCEPTION, "invalid array for XML namespace mapping").with_detail(
+            "The array must be two-dimensional with length of the second axis equal to 2.".to_owned(),
+        ));
+    }
+    let mut all = Vec::new();
+    for pair in pairs.values.chunks(2) {
+        let [Some(Value::Text(prefix)), Some(Value::Text(uri))] = pair else {
+            return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "neither namespace name nor URI may be null"));
+        };
+        all.push((prefix.as_str(), uri.as_str()));
+    }
+    Ok(all)
+}
