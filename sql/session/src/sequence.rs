@@ -29,7 +29,7 @@ use std::{
 
 use bytes::Bytes;
 use catalog::{
-    FenceOutcome, SchemaFence,
+    CatalogSnapshot, FenceOutcome, SchemaFence,
     descriptor::TEMPORARY,
     error::{SqlError, SqlResult, SqlState},
     sequence::Sequence,
@@ -174,7 +174,7 @@ pub(crate) struct LockOwner {
 struct SessionValues {
     /// The `currval` of each sequence, by its id.
     values: HashMap<u32, i64>,
-    last: Option<i64>,
+    last: Option<u32>,
     /// The sequence values that the running statement has reserved in advance, by sequence id.
     ahead: BTreeMap<u32, (Sequence, VecDeque<i64>)>,
 }
@@ -269,7 +269,7 @@ impl Sequences {
         if let Some(last) = values.last() {
             let mut seen = self.seen.lock();
             seen.values.insert(sequence.id, *last);
-            seen.last = Some(*last);
+            seen.last = Some(sequence.id);
         }
         Ok(values)
     }
@@ -326,9 +326,11 @@ impl Sequences {
         })
     }
 
-    /// Implements `lastval`. Fails with 55000 if the session has not called `nextval` on any sequence yet.
-    pub fn last(&self) -> SqlResult<i64> {
-        self.seen.lock().last.ok_or_else(|| not_yet("lastval is not yet defined in this session".to_owned()))
+    /// Returns the sequence whose current value `lastval` gives. Fails with 55000 if the session has not called
+    /// `nextval` yet, or if the sequence of its last call has been dropped.
+    pub fn last(&self, catalog: &CatalogSnapshot) -> SqlResult<Sequence> {
+        let last = self.seen.lock().last.and_then(|id| catalog.sequence(id)).cloned();
+        last.ok_or_else(|| not_yet("lastval is not yet defined in this session".to_owned()))
     }
 
     /// Implements `setval`. Fails with 22003 for a value outside of the sequence's limits.

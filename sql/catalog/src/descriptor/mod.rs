@@ -212,7 +212,11 @@ impl IndexDescriptor {
                 |column: &IndexColumn| (table.columns[column.at].name.clone(), column.descending, column.nulls_first);
             index.columns.iter().map(column).collect()
         };
-        (self.unique, self.constraint) == (other.unique, other.constraint)
+        let classes = |table: &TableDescriptor, index: &IndexDescriptor| {
+            table.annotation(annotation::AnnotationKind::OperatorClasses, index.id).map(str::to_owned)
+        };
+        (self.unique, self.constraint, self.nulls_distinct) == (other.unique, other.constraint, other.nulls_distinct)
+            && classes(own, self) == classes(others, other)
             && columns(own, self) == columns(others, other)
     }
     /// Returns true if the index is unique and not deferrable, so that it never holds duplicates.
@@ -295,6 +299,7 @@ impl ExpressionIndex {
         };
         let same = pg::binding::same_expression;
         shape(self) == shape(other)
+            && (self.method(), self.nulls_distinct) == (other.method(), other.nulls_distinct)
             && self.exclusion == other.exclusion
             && (self.entries != IndexEntryKind::Vectors || class(self) == class(other))
             && self.keys.iter().zip(&other.keys).all(|(a, b)| a.column_type == b.column_type && same(&a.expr, &b.expr))

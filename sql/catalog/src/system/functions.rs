@@ -8,7 +8,10 @@ use super::{indexes, pg_type, privilege_inquiry, user_objects, user_objects::Des
 use crate::{
     CatalogSnapshot, Object, Sequence, TableDescriptor, analyzer_catalog,
     dependency::partition_members,
-    descriptor::{IndexColumn, IndexDescriptor, annotation::{AnnotationKind, WHOLE}},
+    descriptor::{
+        IndexColumn, IndexDescriptor,
+        annotation::{AnnotationKind, WHOLE},
+    },
     error::{SqlError, SqlResult, SqlState},
     name::{PG_CATALOG, quoted},
     oids,
@@ -70,6 +73,13 @@ const FUNCTIONS: &[(&str, Body)] = &[
     }),
     ("col_description", |names, a| names.comment(&a[0], a[1].as_i64().unwrap_or(0), None)),
     ("obj_description", |names, a| names.comment(&a[0], 0, a.get(1))),
+    ("pg_index_column_has_property", |names, a| {
+        let index = names.any_index(&a[0]);
+        Ok(index.and_then(|index| index.column_property(a[1].as_i64()?, text(&a[2]))).map_or(Datum::Null, Datum::Bool))
+    }),
+    ("pg_index_has_property", |names, a| {
+        Ok(names.any_index(&a[0]).and_then(|index| index.property(text(&a[1]))).map_or(Datum::Null, Datum::Bool))
+    }),
     ("pg_collation_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("pg_column_is_updatable", |names, a| match names.table_of(&a[0]) {
         Some(table) => Ok(Datum::Bool(table.family.materialized.is_none() && a[1].as_i64() > Some(0))),
@@ -323,6 +333,11 @@ impl FunctionCatalog {
         self.0.by_id(id_of(datum)?)
     }
 
+    /// Returns the index of any kind whose oid is in `datum`.
+    fn any_index(&self, datum: &Datum) -> Option<indexes::Index<'_>> {
+        indexes::of(self.holder(datum)?).find(|index| Some(index.oid) == number(datum))
+    }
+
     /// Returns the table whose oid is in `datum`. For the oid of an index or constraint, returns the table that has it.
     fn holder(&self, datum: &Datum) -> Option<&Arc<TableDescriptor>> {
         self.0.table_with(number(datum)?)
@@ -535,9 +550,10 @@ impl FunctionCatalog {
     /// `pg_get_indexdef`: returns the index definition, or the text of one column if `column` is positive.
     fn index_definition(&self, datum: &Datum, column: Option<&Datum>, pretty: bool) -> Datum {
         let (columns, definition) = match (self.key_of(datum, oids::primary_index), self.index_of(datum)) {
-            (Some(table), _) => {
-                (column_names(table, &[&table.key[..], &table.key_included()[..]].concat()), primary_index_definition(table))
-            }
+            (Some(table), _) => (
+                column_names(table, &[&table.key[..], &table.key_included()[..]].concat()),
+                primary_index_definition(table),
+            ),
             (None, Some((table, index))) => {
                 (index.positions().map(|at| quoted(&table.columns[at].name)).collect(), index_definition(table, index))
             }
@@ -585,7 +601,12 @@ pub fn unique_definition(table: &TableDescriptor, index: &IndexDescriptor) -> St
         (false, true) => "UNIQUE",
         (false, false) => "UNIQUE NULLS NOT DISTINCT",
     };
-    format!("{kind} ({}){}{}", columns.collect::<Vec<_>>().join(", "), included(table, &index.included), index.deferral.words())
+    format!(
+        "{kind} ({}){}{}",
+        columns.collect::<Vec<_>>().join(", "),
+        included(table, &index.included),
+        index.deferral.words()
+    )
 }
 
 /// Returns the INCLUDE clause for the columns at these positions, or an empty string.

@@ -5,6 +5,7 @@ use pg::{ObjectKind, ShownExpression, ShownIndex};
 
 use crate::{
     CatalogSnapshot, TableDescriptor, analyzer_catalog,
+    dependency::partition_members,
     descriptor::{ExpressionIndex, IndexDescriptor, IndexExpression, annotation::AnnotationKind},
     expression::KeyClauses,
     name::{RelationName, quoted},
@@ -14,29 +15,90 @@ use crate::{
 
 /// An index of any kind.
 pub struct Index<'a> {
+    /// The index's oid.
     pub oid: u32,
+    /// The index's name.
     pub name: &'a str,
     /// The oid of the index's access method in `pg_am`.
     pub method: u32,
+    /// True for the index of a primary key.
     pub primary: bool,
+    /// True for a unique index.
     pub unique: bool,
+    /// False for NULLS NOT DISTINCT.
     pub nulls_distinct: bool,
     /// `pg_index.indimmediate`: false if the index belongs to a deferrable constraint.
     pub immediate: bool,
+    /// False while the index is being built.
     pub valid: bool,
     /// The keys, then the columns of INCLUDE.
     pub columns: Vec<Column>,
+    /// The descriptor of an expression, partial or non-btree index.
     pub on_expressions: Option<&'a ExpressionIndex>,
 }
 
 /// A column of an index.
 pub struct Column {
+    /// The column's name.
     pub name: String,
     /// The column's `attnum` in its table, or 0 for an expression.
     pub number: u32,
+    /// The column's type.
     pub column_type: ColumnType,
     /// The operator class and sort order of a key column. `None` for an INCLUDE column.
     pub key: Option<KeyClauses>,
+}
+
+impl Index<'_> {
+    fn method_name(&self) -> &str {
+        self.on_expressions.map_or("btree", |index| index.method())
+    }
+
+    /// Returns the names of the key columns.
+    pub fn key_names(&self) -> impl Iterator<Item = &String> {
+        self.columns.iter().filter(|column| column.key.is_some()).map(|column| &column.name)
+    }
+
+    /// Implements `pg_index_column_has_property` for the column `number`, counted from 1. Returns `None` for an unknown
+    /// column, and for a property that is unknown or does not apply (manual, table 9.71).
+    pub(super) fn column_property(&self, number: i64, property: &str) -> Option<bool> {
+        let key = self.columns.get(usize::try_from(number - 1).ok()?)?.key.as_ref();
+        let is_method = |names: &[&str]| names.contains(&self.method_name());
+        let is_ordered = is_method(&["btree"]);
+        Some(match property.to_ascii_lowercase().as_str() {
+            "asc" => !key?.descending && is_ordered,
+            "desc" => key?.descending && is_ordered,
+            "nulls_first" => key?.nulls_first && is_ordered,
+            "nulls_last" => !key?.nulls_first && is_ordered,
+            "orderable" => key.is_some() && is_ordered,
+            "distance_orderable" => key.is_some() && is_method(&["hnsw", "ivfflat"]),
+            "returnable" => is_ordered,
+            "search_array" => key.map(|_| is_ordered)?,
+            "search_nulls" => key.map(|_| is_method(&["btree", "gist", "spgist", "brin"]))?,
+            _ => return None,
+        })
+    }
+
+    /// Implements `pg_index_has_property` (manual, table 9.72). Returns `None` for an unknown property.
+    pub(super) fn property(&self, property: &str) -> Option<bool> {
+        let methods: &[&str] = match property.to_ascii_lowercase().as_str() {
+            "clusterable" => &["btree", "gist"],
+            "index_scan" => &["btree", "hash", "gist", "spgist", "hnsw", "ivfflat"],
+            "bitmap_scan" => &["btree", "hash", "gist", "spgist", "gin", "brin"],
+            "backward_scan" => &["btree", "hash"],
+            _ => return None,
+        };
+        Some(methods.contains(&self.method_name()))
+    }
+}
+
+/// Returns whether every partition below `table`, at any depth, has an index that belongs to the index `oid`.
+pub(super) fn covers_partitions(snapshot: &CatalogSnapshot, table: &TableDescriptor, oid: u32) -> bool {
+    let partitions = table.family.children.iter().filter(|_| table.family.partitioned_by.is_some());
+    partitions.filter_map(|id| snapshot.by_id(*id)).all(|partition| {
+        let own = partition_members(snapshot, partition).into_iter().find(|member| member.above.oid == oid);
+        own.is_some_and(|member| covers_partitions(snapshot, partition, member.own.oid))
+    })
 }
 
 /// The indexes of a table.

@@ -11,7 +11,7 @@ pub mod builtin;
 mod cache;
 pub mod exclusions;
 pub mod functions;
-mod indexes;
+pub mod indexes;
 pub mod opclasses;
 mod pg_attrdef;
 mod pg_attribute;

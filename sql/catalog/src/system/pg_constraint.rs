@@ -43,7 +43,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("confmatchtype", text(" ")),
             ("coninhcount", int4(parents as i32)),
             ("conislocal", truth(is_local)),
-            ("connoinherit", truth(check.is_none_or(|check| check.no_inherit))),
+            ("connoinherit", truth(check.map_or(parents == 0, |check| check.no_inherit))),
             ("conkey", columns),
             ("conbin", check.map_or(Datum::Null, |_| text(expression_of(id)))),
             ("conexclop", exclusions::operators(table, id)),
@@ -104,7 +104,7 @@ fn push_foreign_key(
         ("confmatchtype", text(if key.match_full { "f" } else { "s" })),
         ("coninhcount", int4(above.is_some().into())),
         ("conislocal", truth(above.is_none())),
-        ("connoinherit", truth(true)),
+        ("connoinherit", truth(above.is_none() && table.family.partitioned_by.is_none())),
         ("conkey", numbers(table, key.columns.iter().copied())),
         (
             "confdelsetcols",

@@ -71,7 +71,7 @@ fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescrip
         ("indisexclusion", truth(index.on_expressions.is_some_and(|own| own.exclusion.is_some()))),
         ("indimmediate", truth(index.immediate)),
         ("indisclustered", is_chosen(AnnotationKind::Cluster)),
-        ("indisvalid", truth(index.valid)),
+        ("indisvalid", truth(index.valid && (index.primary || indexes::covers_partitions(snapshot, table, index.oid)))),
         ("indcheckxmin", truth(false)),
         ("indisready", truth(true)),
         ("indislive", truth(true)),

@@ -63,6 +63,15 @@ fn check_view_upsert(query: &Query, names: &AnalyzerCatalog) -> Result<()> {
         let message = "INSERT with ON CONFLICT clause cannot be used with table that has INSERT or UPDATE rules";
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
+    // The rupg library would give such a reference the columns of the base table.
+    let is_whole_row = |expr: &Expr, depth| {
+        matches!(&expr.kind, ExprKind::Var(var) if var.attnum == 0 && var.levels_up == depth).then_some(())
+    };
+    if query.write.as_ref().is_some_and(|write| write.views > 0 && write.on_conflict.is_some())
+        && query.exprs().into_iter().any(|expr| expr.find(0, &mut |expr, depth| is_whole_row(expr, depth)).is_some())
+    {
+        return Err(not_yet("a whole-row reference in ON CONFLICT of a view"));
+    }
     Ok(())
 }
 

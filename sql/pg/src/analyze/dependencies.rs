@@ -86,6 +86,8 @@ pub struct DropStatement {
     pub if_exists: bool,
     /// True if CASCADE was given.
     pub cascade: bool,
+    /// True for DROP INDEX CONCURRENTLY.
+    pub concurrently: bool,
 }
 
 impl ParsedStatement {
@@ -99,6 +101,7 @@ impl ParsedStatement {
         Some(DropStatement {
             relations: class.map(|class| (class, drop.objects.iter().flatten().filter_map(name).collect())),
             if_exists: drop.missing_ok,
+            concurrently: drop.concurrent,
             cascade: drop.behavior == DropBehavior::DROP_CASCADE,
         })
     }

@@ -491,13 +491,14 @@ impl AnalyzerCatalog {
         }
     }
 
-    /// Returns the error that PostgreSQL would raise for a CREATE TABLE, with a byte position. Does not modify this
+    /// Returns the error that PostgreSQL would raise for CREATE TABLE or ALTER TABLE, with a byte position. Does not modify this
     /// catalog.
     pub fn mistake_in_table(&self, text: &str, facts: &SessionSnapshot) -> Option<Error> {
         let mut parsed = parse(text).ok()?.pop()?;
-        let Node::CreateStmt(create) = &mut parsed.node else { return None };
-        // The analyser catalog does not support temporary tables.
-        create.relation.as_mut()?.relpersistence = b'p';
+        if let Node::CreateStmt(create) = &mut parsed.node {
+            // The analyser catalog does not support temporary tables.
+            create.relation.as_mut()?.relpersistence = b'p';
+        }
         let mut names = self.clone();
         facts.schemas.iter().try_for_each(|schema| names.add_schema(schema).map(drop)).ok()?;
         names.run(&parsed, facts).err()

@@ -13,6 +13,7 @@ pub(crate) mod group_keys;
 pub(crate) mod lsn_output;
 pub(crate) mod merged_columns;
 pub(crate) mod nested_domains;
+pub(crate) mod older_wording;
 pub(crate) mod partition_keys;
 pub mod pg15;
 pub(crate) mod renames;

@@ -66,9 +66,8 @@ pub(crate) fn worded(error: Error) -> Error {
     if let Some(refusal) = crate::extensions::base_type::catalog::refusal(&error) {
         return refusal;
     }
-    if let Some(hint) = error.hint().filter(|hint| hint.contains("\"DateStyle\"")) {
-        let hint = hint.replace("DateStyle", "datestyle");
-        return error.with_hint(hint);
+    if let Some(older) = super::older_wording::of(&error) {
+        return older;
     }
     let detail = error.detail().unwrap_or_default();
     if detail.contains("INSERT/UPDATE/DELETE/MERGE RETURNING") {
@@ -109,7 +108,15 @@ pub(crate) fn worded(error: Error) -> Error {
         return error;
     }
     let hint = match error.message() {
+        // The input functions of `regproc` and `regoper` quote the name, or give no operands.
+        message if message.starts_with("function \"") => return error,
+        message if message.strip_prefix("operator does not exist: ").is_some_and(|rest| !rest.contains(' ')) => {
+            return error;
+        }
         message if message.starts_with("function") => UNMATCHED_FUNCTION,
+        message if message.starts_with("procedure") => {
+            "No procedure matches the given name and argument types. You might need to add explicit type casts."
+        }
         // The hint says "argument type" for a prefix operator, and "argument types" for a binary one.
         message if message.starts_with("operator does not exist: ") => {
             match message["operator does not exist: ".len()..].starts_with(|first: char| first.is_ascii_punctuation()) {

@@ -200,6 +200,8 @@ pub enum AccessStatement {
         if_not_exists: bool,
         /// The texts of the CREATE and GRANT statements nested in CREATE SCHEMA, in the order in which they must run.
         elements: Vec<String>,
+        /// The schemas with which those statements qualify their relations.
+        qualifiers: Vec<String>,
     },
 }
 
@@ -257,6 +259,7 @@ impl AccessStatement {
                     owner: role(&create.authrole),
                     if_not_exists: create.if_not_exists,
                     elements: schema_elements(parsed.text())?,
+                    qualifiers: create.schemaElts.iter().flatten().filter_map(element_schema).collect(),
                 }));
             }
             _ => PolicyStatement::of(parsed).map(AccessChange::Policy),
@@ -314,6 +317,19 @@ fn relation_owner(alter: &AlterTableStmt) -> Result<Option<AccessChange>> {
         }
         _ => Ok(None),
     }
+}
+
+/// Returns the schema that a statement nested in CREATE SCHEMA gives its relation, if any.
+fn element_schema(element: &Node) -> Option<String> {
+    let relation = match element {
+        Node::CreateSeqStmt(create) => &create.sequence,
+        Node::CreateStmt(create) => &create.relation,
+        Node::ViewStmt(create) => &create.view,
+        Node::IndexStmt(create) => &create.relation,
+        Node::CreateTrigStmt(create) => &create.relation,
+        _ => return None,
+    };
+    relation.as_ref()?.schemaname.as_deref().map(str::to_owned)
 }
 
 /// Returns the statements nested in CREATE SCHEMA, in the order in which they must run: sequences first, then tables,

@@ -1,7 +1,7 @@
 //! The parsed forms of VACUUM, ANALYZE, CLUSTER, REINDEX and CHECKPOINT.
 
 use rupg_common::{Error, Result, SqlState};
-use rupg_sql::nodes::{Node, ReindexObjectType};
+use rupg_sql::nodes::{Node, ReindexObjectType, VacuumStmt};
 
 use crate::parse::parsed::{not_yet, parse, table_name as name};
 
@@ -114,6 +114,46 @@ fn tables(relations: &[Option<Node>]) -> Vec<MaintenanceTarget> {
     relations.iter().filter_map(table).collect()
 }
 
+/// The options of VACUUM, besides the two that ANALYZE has too.
+const VACUUM_OPTIONS: [&str; 8] =
+    ["analyze", "disable_page_skipping", "freeze", "full", "index_cleanup", "parallel", "process_toast", "truncate"];
+/// The greatest value of the option PARALLEL.
+const MAX_WORKERS: i32 = 1024;
+
+/// Fails with 42601 for an unknown option of VACUUM or ANALYZE, and with 0A000 for options that exclude each other.
+fn check_options(statement: &VacuumStmt, analyzes: bool, full: bool) -> Result<()> {
+    let refuse = |message: &str| Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    for option in statement.options.iter().flatten() {
+        let Node::DefElem(option) = option else { continue };
+        let place = usize::try_from(option.location).ok();
+        let syntax = |message: String| Err(Error::new(SqlState::SYNTAX_ERROR, message).with_position(place));
+        match (option.defname.as_deref().unwrap_or_default(), option.arg.as_ref()) {
+            ("verbose" | "skip_locked", _) => {}
+            (name, _) if !statement.is_vacuumcmd => return syntax(format!("unrecognized ANALYZE option \"{name}\"")),
+            (name, _) if !VACUUM_OPTIONS.contains(&name) => {
+                return syntax(format!("unrecognized VACUUM option \"{name}\""));
+            }
+            ("parallel", None) => {
+                return syntax(format!("parallel option requires a value between 0 and {MAX_WORKERS}"));
+            }
+            ("parallel", Some(Node::Integer(workers))) if !(0..=MAX_WORKERS).contains(workers) => {
+                return syntax(format!("parallel workers for vacuum must be between 0 and {MAX_WORKERS}"));
+            }
+            ("parallel", value) if full && is_on(value) => {
+                return refuse("VACUUM FULL cannot be performed in parallel");
+            }
+            ("process_toast", value) if full && !is_on(value) => {
+                return refuse("PROCESS_TOAST required with VACUUM FULL");
+            }
+            _ => {}
+        }
+    }
+    match !analyzes && tables(&statement.rels).iter().any(|table| !table.columns.is_empty()) {
+        true => refuse("ANALYZE option must be specified when a column list is provided"),
+        false => Ok(()),
+    }
+}
+
 impl Maintenance {
     /// Parses a text that holds exactly one maintenance statement. Fails with 42601 on a syntax error, whose position
     /// is in bytes.
@@ -131,6 +171,7 @@ impl Maintenance {
         };
         let analyzes = has_option("analyze") || vacuum.is_some_and(|vacuum| !vacuum.is_vacuumcmd);
         let (full, skip_locked) = (has_option("full"), has_option("skip_locked"));
+        vacuum.map_or(Ok(()), |vacuum| check_options(vacuum, analyzes, full))?;
         let said = |tag, alone, kept| Ok(Maintenance { tag, alone, kept, analyzes, full, skip_locked });
         match &statement.node {
             Node::VacuumStmt(vacuum) if vacuum.is_vacuumcmd => said("VACUUM", Some("VACUUM"), tables(&vacuum.rels)),

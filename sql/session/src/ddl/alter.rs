@@ -288,6 +288,10 @@ impl AlterScope<'_> {
                 if column.identity.is_some() {
                     return Err(is_identity(table, name));
                 }
+                if hint::is_in_replica_identity(table, name) {
+                    let message = format!("column \"{name}\" is in index used as replica identity");
+                    return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
+                }
                 column.nullable = true;
             }
             ColumnAction::DropDefault => {

@@ -169,14 +169,16 @@ fn change_other(
     match (action, table(&catalog, alter), catalog.resolve_sequence(found.schema.as_deref(), &found.name)) {
         (AlterAction::Rename(name), Some(table), _) => alter::rename_relation(pending, table, &found.name, name)
             .and_then(|()| super::object::follow(pending, table)),
-        (AlterAction::AttachIndex(other), ..) => partition::attach_index(pending, &alter.name, other),
+        (AlterAction::AttachIndex(other), ..) => super::partition_index::attach(&catalog, &alter.name, other),
         (AlterAction::Hint(said), Some(table), _) => {
             let mut new = foreign_key::next(table);
             hint::alter(&mut new, &found.name, said).map(|()| pending.put(Arc::new(new)))
         }
         (AlterAction::Rename(name), _, Ok(old)) => sequence::rename(pending, old, name),
         (AlterAction::SetSchema(schema), _, Ok(old)) => sequence::move_to(pending, old, schema),
-        (AlterAction::Hint(Hint::Unlogged(unlogged)), _, Ok(old)) => sequence::set_unlogged(pending, old, Some(*unlogged)),
+        (AlterAction::Hint(Hint::Unlogged(unlogged)), _, Ok(old)) => {
+            sequence::set_unlogged(pending, old, Some(*unlogged))
+        }
         _ => Err(SqlError::unsupported(format!(
             "{} … {} of {} \"{}\"",
             alter.class.alter_tag(),
@@ -245,8 +247,10 @@ async fn change_with_children(
     action: &AlterAction,
 ) -> SqlResult<Vec<SqlError>> {
     if altering.only {
-        inheritance::check_only(table, action)?;
+        inheritance::check_only(&pending.catalog, table, action)?;
         inheritance::leave_to_children(pending, table, action);
+    } else {
+        inheritance::check_descendants(&pending.catalog, table, action)?;
     }
     let before = Arc::clone(&pending.catalog);
     let mut notices = Box::pin(altering.change(pending, table, action)).await?;

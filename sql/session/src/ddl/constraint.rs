@@ -73,6 +73,7 @@ pub async fn add(
             add_using(gateway, pending, table, (key, index), transaction).await
         }
         Constraint::Key(key) if key.primary => {
+            key.columns.iter().try_for_each(|name| table.place_of(name).map(drop))?;
             primary_key::add_key(gateway, pending, table, create_table::read_key(key, &table.columns)?, transaction)
                 .await
         }

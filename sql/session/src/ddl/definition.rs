@@ -167,7 +167,8 @@ pub fn column(
     column: &ColumnDescriptor,
     like: &LikeClause,
 ) -> SqlResult<ColumnDefinition> {
-    let annotation = |topic, is_included: bool| table.annotation(topic, column.id).filter(|_| is_included).map(str::to_owned);
+    let annotation =
+        |topic, is_included: bool| table.annotation(topic, column.id).filter(|_| is_included).map(str::to_owned);
     Ok(ColumnDefinition {
         collation: collation::of_column(catalog, table, column),
         storage: annotation(AnnotationKind::Storage, like.storage),
@@ -211,7 +212,7 @@ fn names<'a>(table: &TableDescriptor, positions: impl IntoIterator<Item = &'a us
 }
 
 /// Returns a table's PRIMARY KEY and UNIQUE constraints as clauses of a CREATE TABLE, without their names.
-fn keys(table: &TableDescriptor) -> impl Iterator<Item = KeyClause> {
+pub(super) fn keys(table: &TableDescriptor) -> impl Iterator<Item = KeyClause> {
     let parameters = move |oid: u32| -> Vec<(String, Option<String>)> {
         let all = functions::index_parameters(table, oid);
         let pairs = all.iter().filter_map(|pair| pair.split_once('='));

@@ -51,6 +51,9 @@ impl Request {
                 request.add(found, said.if_exists)?;
             }
         } else if let Some((class, names)) = &said.relations {
+            if said.concurrently {
+                check_concurrent(catalog, names, said.cascade)?;
+            }
             names.iter().try_for_each(|name| request.add(relation(catalog, *class, name), said.if_exists))?;
         } else {
             let facts = pg::SessionSnapshot {
@@ -282,4 +285,18 @@ fn remove_part(pending: &mut PendingDdl, object: &Object, part: Address) -> SqlR
         }
     }
     Ok(())
+}
+
+/// Fails with 0A000 for the forms of DROP INDEX CONCURRENTLY that PostgreSQL refuses.
+fn check_concurrent(catalog: &CatalogSnapshot, names: &[TableName], cascade: bool) -> SqlResult<()> {
+    let is_partitioned = |(schema, name): &TableName| {
+        catalog.table_of_index(schema.as_deref(), name).is_some_and(|table| table.family.partitioned_by.is_some())
+    };
+    let message = match names {
+        [_, _, ..] => "DROP INDEX CONCURRENTLY does not support dropping multiple objects".to_owned(),
+        _ if cascade => "DROP INDEX CONCURRENTLY does not support CASCADE".to_owned(),
+        [name] if is_partitioned(name) => format!("cannot drop partitioned index \"{}\" concurrently", name.1),
+        _ => return Ok(()),
+    };
+    Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
 }

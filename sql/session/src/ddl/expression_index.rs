@@ -125,6 +125,7 @@ pub(super) fn retype(catalog: &CatalogSnapshot, table: &mut TableDescriptor) -> 
 
 fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<ExpressionIndex> {
     let method = access_method(catalog, create)?;
+    super::hint::check_method(create)?;
     let immutable = |text: &str, part: &str| immutable_type(catalog, table, text, part);
     let (mut keys, mut shown, mut parts) = (Vec::new(), Vec::new(), Vec::new());
     for key in &create.keys {

@@ -6,32 +6,12 @@ use catalog::{
     annotation::{AnnotationKind, WHOLE},
     descriptor::{HASH_SHARDS, MAX_HASH_SHARDS},
     error::{SqlError, SqlResult, SqlState},
-    system::{oids, opclasses},
+    system::{indexes, oids, opclasses},
 };
 use pg::ddl::{CreateIndex, Hint, Parameter};
 
-/// The accepted storage parameters of tables, besides those that start with `autovacuum_` (manual, CREATE TABLE).
-const TABLE_PARAMETERS: [&str; 7] = [
-    "fillfactor",
-    "toast_tuple_target",
-    "parallel_workers",
-    "vacuum_index_cleanup",
-    "vacuum_truncate",
-    "log_autovacuum_min_duration",
-    "user_catalog_table",
-];
-/// The accepted storage parameters of all index methods (manual, CREATE INDEX).
-const INDEX_PARAMETERS: [&str; 7] = [
-    "fillfactor",
-    "deduplicate_items",
-    "buffering",
-    "fastupdate",
-    "gin_pending_list_limit",
-    "pages_per_range",
-    "autosummarize",
-];
-/// The accepted options of a column (manual, ALTER TABLE).
-const COLUMN_PARAMETERS: [&str; 2] = ["n_distinct", "n_distinct_inherited"];
+use super::storage_parameters::{self, BTREE, COLUMN, Definitions, TABLE};
+
 /// The highest value of ALTER COLUMN … SET STATISTICS. Larger values are lowered to it.
 const MAX_TARGET: i32 = 10_000;
 
@@ -48,16 +28,13 @@ pub fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]
             hints.push((name.clone(), value.clone()));
         }
     }
-    let is_known: fn(&str) -> bool = if part == WHOLE { is_of_table } else { is_of_index };
-    update_list(table, (AnnotationKind::Parameters, part), &hints, is_known)
-}
-
-fn is_of_table(name: &str) -> bool {
-    name.starts_with("autovacuum_") || TABLE_PARAMETERS.contains(&name)
-}
-
-fn is_of_index(name: &str) -> bool {
-    INDEX_PARAMETERS.contains(&name)
+    if let Some((_, Some(value))) = hints.iter().find(|(name, _)| name == "oids")
+        && !["false", "off", "0"].contains(&value.as_str())
+    {
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "tables declared WITH OIDS are not supported"));
+    }
+    hints.retain(|(name, _)| name != "oids");
+    update_list(table, (AnnotationKind::Parameters, part), &hints, if part == WHOLE { TABLE } else { BTREE })
 }
 
 /// Applies SET and RESET to the parameters in an annotation.
@@ -65,9 +42,9 @@ fn update_list(
     table: &mut TableDescriptor,
     (topic, part): (AnnotationKind, u32),
     said: &[Parameter],
-    is_known: fn(&str) -> bool,
+    known: Definitions,
 ) -> SqlResult<()> {
-    let all = with_parameters(table.annotations(topic, part).map(str::to_owned).collect(), said, is_known)?;
+    let all = with_parameters(table.annotations(topic, part).map(str::to_owned).collect(), said, known)?;
     table.annotate_list(topic, part, &all);
     Ok(())
 }
@@ -110,32 +87,83 @@ pub fn hash_shards(said: &[Parameter]) -> SqlResult<(u8, Vec<Parameter>)> {
 /// Fails with 22023 for an unknown one.
 pub fn of_constraint(said: &[Parameter]) -> SqlResult<(u8, Vec<String>)> {
     let (shards, hints) = hash_shards(said)?;
-    Ok((shards, with_parameters(Vec::new(), &hints, is_of_index)?))
+    Ok((shards, with_parameters(Vec::new(), &hints, BTREE)?))
 }
 
 /// Applies SET and RESET of storage parameters to a list of `name=value` strings.
-fn with_parameters(mut all: Vec<String>, said: &[Parameter], is_known: fn(&str) -> bool) -> SqlResult<Vec<String>> {
-    for (name, value) in said {
-        all.retain(|known| known.split('=').next() != Some(name));
-        match (name.as_str(), value) {
-            (_, None) => {}
-            ("oids", Some(value)) if value == "false" => {}
-            ("oids", _) => {
-                return Err(SqlError::new(
-                    SqlState::FEATURE_NOT_SUPPORTED,
-                    "tables declared WITH OIDS are not supported",
-                ));
-            }
-            // Ignore TOAST parameters, because FlareDB has no TOAST tables.
-            _ if name.starts_with("toast.") => {}
-            _ if !is_known(name) => return Err(invalid(format!("unrecognized parameter \"{name}\""))),
-            (_, Some(value)) if value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte)) => {
-                all.push(format!("{name}={value}"))
-            }
-            (_, Some(value)) => return Err(invalid(format!("invalid value for option \"{name}\": {value}"))),
-        }
+fn with_parameters(mut all: Vec<String>, said: &[Parameter], known: Definitions) -> SqlResult<Vec<String>> {
+    storage_parameters::check(said, known)?;
+    // FlareDB has no TOAST tables, to which the parameters with that prefix would belong.
+    for (name, value) in said.iter().filter(|(name, _)| !name.starts_with("toast.")) {
+        all.retain(|own| own.split('=').next() != Some(name));
+        all.extend(value.as_ref().map(|value| format!("{name}={}", value.trim())));
     }
     Ok(all)
+}
+
+/// Fails with 0A000 for a clause that the index method lacks, and with 22023 for an invalid parameter.
+pub fn check_method(create: &CreateIndex) -> SqlResult<()> {
+    let method = create.method.as_str();
+    let Some(known) = storage_parameters::of_method(method) else { return Ok(()) };
+    let missing = [
+        ("included columns", !create.included.is_empty() && matches!(method, "hash" | "gin" | "brin")),
+        ("multicolumn indexes", create.keys.len() > 1 && matches!(method, "hash" | "spgist")),
+    ];
+    if let Some((clause, _)) = missing.into_iter().find(|(_, is_missing)| *is_missing) {
+        let message = format!("access method \"{method}\" does not support {clause}");
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    for key in create.keys.iter().filter(|_| method == "gist") {
+        storage_parameters::check(&key.class_parameters, storage_parameters::SIGNATURE)?;
+    }
+    storage_parameters::check(&create.parameters, known)
+}
+
+/// Fails with 42809 or 0A000 unless the index `name` identifies every row of the table.
+fn check_replica_identity(table: &TableDescriptor, name: &str) -> SqlResult<()> {
+    let Some(index) = indexes::of(table).find(|index| index.name == name) else { return Ok(()) };
+    let flaws = [
+        (!index.unique, SqlState::WRONG_OBJECT_TYPE, "non-unique"),
+        (!index.immediate, SqlState::FEATURE_NOT_SUPPORTED, "non-immediate"),
+        (index.columns.iter().any(|key| key.number == 0), SqlState::FEATURE_NOT_SUPPORTED, "expression"),
+        (index.on_expressions.is_some_and(|own| own.predicate.is_some()), SqlState::FEATURE_NOT_SUPPORTED, "partial"),
+    ];
+    if let Some((_, state, kind)) = flaws.into_iter().find(|(applies, ..)| *applies) {
+        return Err(SqlError::new(state, format!("cannot use {kind} index \"{name}\" as replica identity")));
+    }
+    let is_nullable = |column: &&String| table.position(column).is_some_and(|at| table.columns[at].nullable);
+    match index.key_names().find(is_nullable) {
+        Some(column) => Err(SqlError::new(
+            SqlState::WRONG_OBJECT_TYPE,
+            format!("index \"{name}\" cannot be used as replica identity because column \"{column}\" is nullable"),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Returns whether the column is a key of the index of REPLICA IDENTITY USING INDEX.
+pub fn is_in_replica_identity(table: &TableDescriptor, column: &str) -> bool {
+    let chosen = table.annotation(AnnotationKind::ReplicaIdentity, WHOLE).and_then(|oid| oid.parse::<u32>().ok());
+    indexes::of(table).any(|index| Some(index.oid) == chosen && index.key_names().any(|key| key == column))
+}
+
+/// Checks ALTER INDEX … ALTER COLUMN `number` SET STATISTICS, which only an expression accepts.
+fn check_index_statistics(table: &TableDescriptor, name: &str, number: i16) -> SqlResult<()> {
+    let refuse = |message: String| SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message);
+    let index = indexes::of(table).find(|index| index.name == name);
+    let index = index.ok_or_else(|| refuse("cannot refer to non-index column by number".to_owned()))?;
+    let Some(column) = usize::try_from(number - 1).ok().and_then(|at| index.columns.get(at)) else {
+        let message = format!("column number {number} of relation \"{name}\" does not exist");
+        return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, message));
+    };
+    let of_kind = |kind: &str| {
+        refuse(format!("cannot alter statistics on {kind} column \"{}\" of index \"{name}\"", column.name))
+    };
+    match (&column.key, column.number) {
+        (None, _) => Err(of_kind("included")),
+        (_, 0) => Ok(()),
+        _ => Err(of_kind("non-expression").with_hint("Alter statistics on table column instead.")),
+    }
 }
 
 /// Stores the operator classes and WITH parameters of a CREATE INDEX in the table's descriptor. The new index must be
@@ -174,8 +202,9 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
             return set_parameters(table, index.id, said);
         }
         Hint::Parameters(said) if table.primary_key.as_deref() == Some(relation) => {
-            return update_list(table, (AnnotationKind::KeyParameters, WHOLE), said, is_of_index);
+            return update_list(table, (AnnotationKind::KeyParameters, WHOLE), said, BTREE);
         }
+        Hint::IndexStatistics(number) => return check_index_statistics(table, relation, *number),
         _ if relation != table.name => return Ok(()),
         Hint::Statistics(_, target) if *target < -1 => {
             return Err(invalid(format!("statistics target {target} is too low")));
@@ -191,6 +220,7 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
         }
         Hint::Cluster(name) => (AnnotationKind::Cluster, WHOLE, name.as_ref().map(index).transpose()?),
         Hint::ReplicaIdentity(letter, name) => {
+            name.iter().try_for_each(|name| check_replica_identity(table, name))?;
             (AnnotationKind::ReplicaIdentity, WHOLE, Some(name.as_ref().map_or(Ok(letter.to_string()), index)?))
         }
         Hint::Unlogged(said) => (AnnotationKind::Unlogged, WHOLE, said.then(String::new)),
@@ -200,7 +230,7 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
         }
         Hint::ColumnParameters(name, said) => {
             let place = (AnnotationKind::ColumnParameters, column(name)?);
-            return update_list(table, place, said, |name| COLUMN_PARAMETERS.contains(&name));
+            return update_list(table, place, said, COLUMN);
         }
         Hint::Nothing | Hint::Parameters(_) => return Ok(()),
     };

@@ -57,10 +57,25 @@ pub fn check(catalog: &CatalogSnapshot, table: &Table, operation: &AlterAction) 
 }
 
 /// Fails with 42P16 for ALTER TABLE ONLY with a change that must also apply to the table's children.
-pub fn check_only(table: &TableDescriptor, operation: &AlterAction) -> SqlResult<()> {
+pub fn check_only(catalog: &CatalogSnapshot, table: &TableDescriptor, operation: &AlterAction) -> SqlResult<()> {
     let is_partitioned = table.family.partitioned_by.is_some();
+    let without_only = |error: SqlError| Err(error.with_hint("Do not specify the ONLY keyword."));
+    let removes_constraint = match operation {
+        AlterAction::DropConstraint { name, .. } => table.checks.iter().any(|check| check.name == *name),
+        other => matches!(other, AlterAction::AlterColumn(_, ColumnAction::DropNotNull)),
+    };
     Err(refused(match operation {
         _ if table.family.children.is_empty() => return Ok(()),
+        _ if is_partitioned && removes_constraint => {
+            let message = "cannot remove constraint from only the partitioned table when partitions exist";
+            return without_only(refused(message.to_owned()));
+        }
+        _ if is_partitioned && let Some((partition, column)) = nullable_below(catalog, table, operation) => {
+            let detail = format!("Column \"{column}\" of relation \"{partition}\" is not already NOT NULL.");
+            return without_only(
+                refused("constraint must be added to child tables too".to_owned()).with_detail(detail),
+            );
+        }
         AlterAction::AddColumn { .. } => "column must be added to child tables too".to_owned(),
         AlterAction::AddConstraint { constraint: Constraint::Check(check), .. } if !check.no_inherit => {
             "constraint must be added to child tables too".to_owned()
@@ -83,10 +98,54 @@ pub fn check_only(table: &TableDescriptor, operation: &AlterAction) -> SqlResult
             format!("inherited constraint \"{name}\" must be renamed in child tables too")
         }
         AlterAction::DropColumn { .. } if is_partitioned => {
-            "cannot drop column from only the partitioned table when partitions exist".to_owned()
+            let message = "cannot drop column from only the partitioned table when partitions exist";
+            return without_only(refused(message.to_owned()));
         }
         _ => return Ok(()),
     }))
+}
+
+/// If the subcommand makes a column NOT NULL that is nullable in a partition, returns the names of both.
+fn nullable_below(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    operation: &AlterAction,
+) -> Option<(String, String)> {
+    let columns = match operation {
+        AlterAction::AlterColumn(name, ColumnAction::SetNotNull) => std::slice::from_ref(name),
+        AlterAction::AddConstraint { constraint: Constraint::Key(key), .. } if key.primary => &key.columns[..],
+        _ => return None,
+    };
+    catalog.descendants(table.id).into_iter().skip(1).find_map(|partition| {
+        let is_nullable = |name: &&String| partition.position(name).is_some_and(|at| partition.columns[at].nullable);
+        Some((partition.name.clone(), columns.iter().find(is_nullable)?.clone()))
+    })
+}
+
+/// Fails with 42P16 if a change of a column would reach a descendant that also inherits the column from an unrelated
+/// table, or that is partitioned by it.
+pub fn check_descendants(catalog: &CatalogSnapshot, table: &TableDescriptor, operation: &AlterAction) -> SqlResult<()> {
+    let (verb, name) = match operation {
+        AlterAction::RenameColumn { old, .. } => ("rename", old),
+        AlterAction::AlterColumn(name, ColumnAction::SetType { .. }) => ("alter", name),
+        AlterAction::DropColumn { name, .. } => ("drop", name),
+        _ => return Ok(()),
+    };
+    let all = catalog.descendants(table.id);
+    for heir in all.iter().skip(1).filter(|_| table.position(name).is_some()) {
+        let unrelated = heir.family.parents.iter().filter(|id| all.iter().all(|member| member.id != **id));
+        let is_shared = unrelated.filter_map(|id| catalog.by_id(*id)).any(|parent| parent.position(name).is_some());
+        let relation = &heir.name;
+        return Err(refused(match verb {
+            "rename" if is_shared => format!("cannot rename inherited column \"{name}\""),
+            "alter" if is_shared => format!("cannot alter inherited column \"{name}\" of relation \"{relation}\""),
+            "alter" | "drop" if heir.partition_columns().iter().any(|key| key == name) => format!(
+                "cannot {verb} column \"{name}\" because it is part of the partition key of relation \"{relation}\""
+            ),
+            _ => continue,
+        }));
+    }
+    Ok(())
 }
 
 /// Returns the subcommand that propagates a parent's change to the child table `heir`, or `None` if it does not

@@ -243,7 +243,10 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResul
     for table in pending.tables_since(before).filter(is_other) {
         changed.insert(table.id);
         expression_indexes::of(table).iter().try_for_each(|index| index.check())?;
+        // A default that the analyser rejects, such as a set-returning call, would break every use of the table.
+        let has_call = |text: &String| text.contains('(');
         if table.columns.iter().any(|column| column.generated.is_some())
+            || table.columns.iter().any(|column| column.sequence.is_none() && column.default.iter().any(has_call))
             || table.family.callable.has_session_expression()
             || !table.family.callable.is_empty()
         {

@@ -7,21 +7,21 @@ use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor, analyzer_catalog,
-    descriptor::{CheckDescriptor, IndexDescriptor},
+    descriptor::CheckDescriptor,
     error::{Severity, SqlError, SqlResult, SqlState},
-    foreign_key::Deferral,
     name::RelationName,
     relationships::{Partition, TableRelationships},
     system::oids,
 };
 use pg::{
     DefinitionFunction,
-    ddl::{ColumnDefinition, ColumnValue, Constraint, CreateIndex, CreateTable},
+    ddl::{ColumnDefinition, ColumnValue, Constraint, CreateIndex, CreateTable, KeyClause},
 };
 
 use super::{
-    PendingDdl, constraint::DdlTransaction, create_table, definition, foreign_key, index, inheritance, type_name,
-    validate,
+    PendingDdl,
+    constraint::{self, DdlTransaction},
+    create_table, definition, foreign_key, index, inheritance, type_name, validate,
 };
 use crate::gateway::Gateway;
 use table::expression::Check;
@@ -264,6 +264,11 @@ fn checked_key(pending: &PendingDdl, table: &TableDescriptor) -> SqlResult<Strin
     let mut catalog = (*pending.catalog).clone();
     catalog.put(Arc::new(table.clone()));
     let names = analyzer_catalog::of_table(table, &catalog)?;
+    let keys = pg::partition_bounds::PartitionBounds::of(&names, oids::of(table.id))?.map(|bounds| bounds.keys);
+    if let Some(at) = keys.iter().flatten().position(|key| key.ty == pg::oid::RECORD) {
+        let message = format!("partition key column {} has pseudo-type record", at + 1);
+        return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
+    }
     let key =
         names.deparsing_aliases(None)?.shown(DefinitionFunction::PartitionKey, oids::of(table.id), (&[], false))?;
     key.ok_or_else(|| SqlError::internal("a partitioned table has no partition key"))
@@ -275,70 +280,6 @@ pub fn check_keys(pending: &PendingDdl, table: u32) -> SqlResult<()> {
         Some(table) => inheritance::check_all_inherited(table).and_then(|()| checked_key(pending, table)).map(drop),
         None => Ok(()),
     }
-}
-
-/// Returns the table and the id of the named index, or fails with 42P01.
-fn index_named(pending: &PendingDdl, name: &RelationName) -> SqlResult<(Table, Option<u32>)> {
-    index::find(&pending.catalog, name).ok_or_else(|| SqlError::undefined_table(&name.shown()))
-}
-
-/// Runs ALTER INDEX … ATTACH PARTITION, which only checks that the two indexes match. Nothing is stored: a partition's
-/// index always counts as attached to the parent's index with the same definition.
-pub fn attach_index(pending: &PendingDdl, above: &RelationName, own: &RelationName) -> SqlResult<()> {
-    let ((parent, above_id), (table, own_id)) = (index_named(pending, above)?, index_named(pending, own)?);
-    let cannot = |state, detail: String| {
-        let message = format!("cannot attach index \"{}\" as a partition of index \"{}\"", own.name, above.name);
-        Err(SqlError::new(state, message).with_detail(detail))
-    };
-    if pending.catalog.partitioned(table.id).is_none_or(|known| known.id != parent.id) {
-        let detail = format!("Index \"{}\" is not an index on any partition of table \"{}\".", own.name, parent.name);
-        return cannot(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, detail);
-    }
-    let index = |table: &Table, id: Option<u32>| table.indexes.iter().find(|index| Some(index.id) == id).cloned();
-    let (above, own) = (index(&parent, above_id), index(&table, own_id));
-    let is_like = |own: &IndexDescriptor| above.as_ref().is_some_and(|above| own.is_like((&table, &parent), above));
-    match own {
-        Some(own) if is_like(&own) => Ok(()),
-        None if above.is_none() => Ok(()),
-        _ if table.indexes.iter().any(is_like) => {
-            let detail = format!("Another index is already attached for partition \"{}\".", table.name);
-            cannot(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, detail)
-        }
-        _ => cannot(SqlState("42P17"), "The index definitions do not match.".to_owned()),
-    }
-}
-
-/// Runs CREATE INDEX, on a partitioned table also for its partitions.
-pub async fn create_index(
-    (gateway, transaction): (&Arc<Gateway>, &DdlTransaction<'_>),
-    pending: &mut PendingDdl,
-    create: &CreateIndex,
-) -> SqlResult<Option<SqlError>> {
-    let table =
-        pending.catalog.relation(&create.table).ok().cloned().filter(|table| table.family.partitioned_by.is_some());
-    let Some(table) = table else { return index::create(gateway, pending, create, transaction).await };
-    if create.concurrently {
-        let message = format!("cannot create index on partitioned table \"{}\" concurrently", table.name);
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-    }
-    let exists = index::create(gateway, pending, create, transaction).await?;
-    if exists.is_some() {
-        return Ok(exists);
-    }
-    check_keys(pending, table.id)?;
-    if create.only {
-        return Ok(None);
-    }
-    let below: Vec<Table> = pending.catalog.descendants(table.id).into_iter().skip(1).cloned().collect();
-    for partition in below {
-        let own = CreateIndex {
-            name: None,
-            table: RelationName::qualified(&partition.schema, &partition.name),
-            ..create.clone()
-        };
-        index::create(gateway, pending, &own, transaction).await?;
-    }
-    Ok(None)
 }
 
 /// Links a table to its parents: as a partition if there is a `bound`, otherwise as a child. `is_new` means that it has
@@ -518,9 +459,10 @@ pub async fn attach(
     enter(place, pending, (partition, false), std::slice::from_ref(table), Some(bound)).await?;
     for member in Vec::from_iter(pending.catalog.descendants(partition.id).into_iter().cloned()) {
         let now = |pending: &PendingDdl| pending.catalog.by_id(member.id).unwrap_or(&member).clone();
-        for unique in keys_missing(table, &member) {
-            let member = now(pending);
-            index::add(place.gateway, pending, &member, unique, place.transaction).await?;
+        let own_keys = Vec::from_iter(definition::keys(&member));
+        for key in definition::keys(table).filter(|key| !own_keys.iter().any(|own| is_same_key(own, key))) {
+            let (member, key) = (now(pending), Constraint::Key(key));
+            Box::pin(constraint::add(place.gateway, pending, &member, &key, (false, place.transaction))).await?;
         }
         let name = RelationName::qualified(&member.schema, &member.name);
         let (mut wanted, own) = (definition::indexes(table, &name)?, definition::indexes(&member, &name)?);
@@ -534,6 +476,10 @@ pub async fn attach(
         }
     }
     Ok(())
+}
+
+fn is_same_key(one: &KeyClause, other: &KeyClause) -> bool {
+    (one.primary, &one.columns, one.nulls_not_distinct) == (other.primary, &other.columns, other.nulls_not_distinct)
 }
 
 /// Runs ALTER TABLE … INHERIT.
@@ -622,34 +568,4 @@ fn check_child(pending: &PendingDdl, table: &TableDescriptor, parent: &TableDesc
         }
     }
     super::inherited_constraints::check(&pending.catalog, table, parent)
-}
-
-/// Returns the primary key and unique constraints of `parent` that its partition `table` does not have yet.
-fn keys_missing(parent: &TableDescriptor, table: &TableDescriptor) -> Vec<index::UniqueClause> {
-    let names = |of: &TableDescriptor, columns: &[usize]| -> Vec<String> {
-        columns.iter().map(|at| of.columns[*at].name.clone()).collect()
-    };
-    let keys = |of: &TableDescriptor, all: bool| {
-        let indexes = of.public_indexes().filter(|index| index.constraint || (all && index.unique)).map(|index| {
-            let columns = Vec::from_iter(index.columns.iter().map(|column| column.at));
-            (names(of, &columns), index.nulls_distinct, index.deferral, index.hash_shards)
-        });
-        let primary_key = of.primary_key.iter().map(|_| (names(of, &of.key), true, Deferral::Never, of.hash_shards));
-        Vec::from_iter(primary_key.chain(indexes))
-    };
-    let own = keys(table, true);
-    let missing =
-        keys(parent, false).into_iter().filter(|key| !own.iter().any(|own| (&own.0, own.1) == (&key.0, key.1)));
-    let unique =
-        |(columns, nulls_distinct, deferral, hash_shards): (Vec<String>, bool, Deferral, u8)| index::UniqueClause {
-            name: None,
-            columns: columns.iter().filter_map(|name| table.position(name)).collect(),
-            included: Vec::new(),
-            nulls_distinct,
-            deferral,
-            primary: false,
-            hash_shards,
-            hints: Vec::new(),
-        };
-    missing.map(unique).collect()
 }

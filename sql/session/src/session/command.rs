@@ -521,7 +521,12 @@ impl Session {
     /// Fails with 25006 in a read-only transaction, and with 42501 if the user lacks the privileges.
     async fn admit_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
         self.catalog.held().await?;
-        self.admit_write("a schema change", false)?;
+        let command = match statement {
+            SchemaStatement::Ddl(ddl, _) => ddl.tag(),
+            SchemaStatement::Define(_, tag) => tag,
+            _ => "a schema change",
+        };
+        self.admit_write(command, false)?;
         statement.authorize(&self.snapshot())
     }
 
@@ -760,7 +765,7 @@ impl Session {
             Ddl::CreateSequence(create) => sequence::create(gateway, pending, create).await.map(Vec::from_iter),
             Ddl::AlterSequence(alter) => sequence::alter(gateway, pending, alter).await.map(Vec::from_iter),
             Ddl::CreateIndex(create) => {
-                partition::create_index((gateway, transaction), pending, create).await.map(Vec::from_iter)
+                ddl::partition_index::create((gateway, transaction), pending, create).await.map(Vec::from_iter)
             }
             Ddl::AlterTable(alter) => Box::pin(alter_table::run(place, pending, alter)).await,
             Ddl::Truncate(statement) => truncate::truncate(gateway, pending, statement).await,

@@ -113,10 +113,17 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn current_value(&self, sequence: Option<(&str, &str)>) -> pg::Result<i64> {
-        let sequence =
-            sequence.map(|(schema, name)| self.usable_sequence(schema, name, SequenceUse::Current)).transpose()?;
-        let sequences = &self.session.borrow().backend.sequences;
-        sequence.map_or_else(|| sequences.last(), |sequence| sequences.current(&sequence)).map_err(outside)
+        let sequence = match sequence {
+            Some((schema, name)) => self.usable_sequence(schema, name, SequenceUse::Current)?,
+            None => {
+                let session = self.session.borrow();
+                let catalog = session.snapshot();
+                let last = session.backend.sequences.last(&catalog).map_err(outside)?;
+                catalog.check_sequence(&last, SequenceUse::Current).map_err(outside)?;
+                last
+            }
+        };
+        self.session.borrow().backend.sequences.current(&sequence).map_err(outside)
     }
 
     fn set_value(&self, schema: &str, sequence: &str, value: i64, called: bool) -> pg::Result<i64> {

@@ -127,7 +127,7 @@ impl Session {
     /// 55P02 for a setting that is fixed at login.
     pub(super) fn check_setting(&self, name: &str, user: u32) -> SqlResult<()> {
         self.check_setting_privilege(name, user)?;
-        if super::tables::context_of(name).ends_with("backend") {
+        if super::setting_descriptions::context_of(name).ends_with("backend") {
             let message = format!("parameter \"{}\" cannot be set after connection start", name.to_lowercase());
             return Err(SqlError::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, message));
         }

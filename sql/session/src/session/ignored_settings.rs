@@ -34,7 +34,7 @@ const AMOUNTS: &str = "\
     vacuum_cost_delay=0 vacuum_cost_limit=200 vacuum_cost_page_dirty=20 vacuum_cost_page_hit=1 vacuum_cost_page_miss=2 \
     vacuum_failsafe_age=1600000000 vacuum_freeze_min_age=50000000 vacuum_freeze_table_age=150000000 \
     vacuum_multixact_failsafe_age=1600000000 vacuum_multixact_freeze_min_age=5000000 vacuum_multixact_freeze_table_age=150000000 \
-    wal_sender_timeout=1min wal_skip_threshold=2MB";
+    wal_sender_timeout=1min wal_skip_threshold=2MB work_mem=4MB";
 
 /// Enum settings, as `name=default:allowed,values`.
 const WORDS: &str = "\

@@ -80,6 +80,7 @@ mod scroll;
 mod search_path;
 mod serializable;
 mod session_functions;
+mod setting_descriptions;
 pub mod settings;
 mod simple;
 mod sizes;

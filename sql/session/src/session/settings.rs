@@ -23,6 +23,7 @@ use table::write::Isolation;
 use super::{
     ignored_settings::{self, IgnoredSetting},
     log_settings::{self, LogSettings, TRACE_SAMPLE_RATE},
+    setting_descriptions::{canonical_amount, with_choices},
     time_zone,
 };
 
@@ -123,7 +124,6 @@ const ROWS: &[Row] = &[
     row("max_identifier_length", "63", Kind::Fixed, false),
     row("max_index_keys", "32", Kind::Fixed, false),
     row("geqo", "on", BOOL, false),
-    row("work_mem", "4MB", Kind::Free, false),
     row("xmloption", "content", Kind::DefaultOnly, false),
     row("lc_collate", "C", Kind::Fixed, false),
     row("lc_ctype", "C.UTF-8", Kind::Fixed, false),
@@ -165,7 +165,7 @@ const ROWS: &[Row] = &[
 ];
 
 /// The settings in [`ROWS`] that are accepted but have no effect. The module `ignored_settings` lists more of them.
-const IGNORED: [&str; 8] = [
+const IGNORED: [&str; 7] = [
     "geqo",
     "jit",
     "synchronous_commit",
@@ -173,7 +173,6 @@ const IGNORED: [&str; 8] = [
     "tcp_keepalives_idle",
     "tcp_keepalives_interval",
     "tcp_user_timeout",
-    "work_mem",
 ];
 
 /// Returns the default of a setting that FlareDB accepts and ignores; `None` for any other name.
@@ -191,7 +190,7 @@ const VARIABLE_CONFLICT: &str = "plpgsql.variable_conflict";
 /// Whether only a superuser may change the setting.
 pub(super) fn needs_superuser(name: &str) -> bool {
     [TRACE_SAMPLE_RATE, VARIABLE_CONFLICT].iter().any(|own| name.eq_ignore_ascii_case(own))
-        || super::tables::context_of(name).starts_with("superuser")
+        || super::setting_descriptions::context_of(name).starts_with("superuser")
 }
 
 /// The names of the settings that show the session's [`Identity`]. Only [`Settings::assume`] changes them.
@@ -552,7 +551,8 @@ impl Settings {
             }
             SettingSlot::Ignored(idle) if idle.is_fixed() => Err(unchangeable(idle.name)),
             SettingSlot::Ignored(idle) => {
-                let value = idle.checked(value).ok_or_else(|| invalid(idle.name, value))?;
+                let value = idle.checked(value).ok_or_else(|| with_choices(idle.name, invalid(idle.name, value)))?;
+                let value = canonical_amount(idle.name, &value)?;
                 Arc::make_mut(&mut self.values).own.insert(idle.name.to_owned(), value);
                 self.tell_extensions();
                 Ok(None)
@@ -781,7 +781,7 @@ impl Settings {
 
 /// Returns the error 55P02 for a setting that no session can change.
 fn unchangeable(name: &str) -> SqlError {
-    let when = match super::tables::context_of(name) {
+    let when = match super::setting_descriptions::context_of(name) {
         "postmaster" => " without restarting the server",
         "sighup" => " now",
         _ => "",
@@ -889,7 +889,8 @@ mod tests {
     #[test]
     fn every_setting_of_postgresql_says_who_may_change_it() {
         let undescribed = Settings::default().all().map(|(name, _)| name).collect::<Vec<_>>();
-        let undescribed = undescribed.into_iter().filter(|name| super::super::tables::context_of(name).is_empty());
+        let undescribed =
+            undescribed.into_iter().filter(|name| super::super::setting_descriptions::context_of(name).is_empty());
         let expected = [COLUMNAR, READ_FROM, TRACE_SAMPLE_RATE, IS_SUPERUSER, ROLE, SESSION_AUTHORIZATION];
         assert_eq!(Vec::from_iter(undescribed), expected);
         assert!(needs_superuser(REPLICATION_ROLE) && needs_superuser("LOG_STATEMENT") && !needs_superuser("work_mem"));

@@ -1,11 +1,8 @@
 //! System tables about the session that reads them: its settings, prepared statements and cursors.
 
-use std::{
-    collections::HashMap,
-    sync::{
-        Arc, LazyLock,
-        atomic::{AtomicI64, Ordering},
-    },
+use std::sync::{
+    Arc,
+    atomic::{AtomicI64, Ordering},
 };
 
 use catalog::{
@@ -18,7 +15,12 @@ use catalog::{
 };
 use pg::Value;
 
-use super::{Session, portal::HoldState, settings::Settings};
+use super::{
+    Session,
+    portal::HoldState,
+    setting_descriptions::{DESCRIBED, in_unit},
+    settings::Settings,
+};
 use crate::login::{
     self,
     rules::{ClientCert, Method, Rule, Word},
@@ -35,61 +37,6 @@ pub(super) struct PreparedSource {
     pub by_sql: bool,
     /// The number of runs with a custom plan, and with a generic plan.
     pub plan_counts: Arc<[AtomicI64; 2]>,
-}
-
-/// PostgreSQL's description of a setting in `pg_settings`.
-struct SettingDescription {
-    unit: &'static str,
-    vartype: &'static str,
-    /// The remaining `pg_settings` columns as (column name, value), such as `context`, `category` and `short_desc`.
-    rest: [(&'static str, &'static str); 7],
-}
-
-static DESCRIBED: LazyLock<HashMap<String, SettingDescription>> = LazyLock::new(|| {
-    let line = |line: &'static str| {
-        let mut fields = line.split('|');
-        let (name, unit, vartype) = (fields.next()?, fields.next()?, fields.next()?);
-        let columns = ["context", "category", "min_val", "max_val", "enumvals", "short_desc", "extra_desc"];
-        let rest = columns.map(|column| (column, fields.next().unwrap_or_default()));
-        Some((name.to_lowercase(), SettingDescription { unit, vartype, rest }))
-    };
-    include_str!("settings.txt").lines().filter(|line| !line.starts_with('#')).filter_map(line).collect()
-});
-
-/// The units of settings, each with its size in bytes (memory units) or in milliseconds (time units).
-const UNITS: [(&str, f64); 13] = [
-    ("B", 1.0),
-    ("kB", 1024.0),
-    ("8kB", 8192.0),
-    ("MB", 1_048_576.0),
-    ("GB", 1_073_741_824.0),
-    ("TB", 1_099_511_627_776.0),
-    ("us", 0.001),
-    ("ms", 1.0),
-    ("s", 1000.0),
-    ("min", 60_000.0),
-    ("h", 3_600_000.0),
-    ("d", 86_400_000.0),
-    ("", 1.0),
-];
-
-/// Converts a value as SHOW prints it into a number in the setting's `unit`: `4MB` is 4096 `kB`.
-fn in_unit(value: &str, unit: &str) -> String {
-    let size = |unit: &str| UNITS.iter().find(|(known, _)| *known == unit).map(|(_, size)| size);
-    let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic()).trim_end();
-    let (said, own) = (value[digits.len()..].trim(), size(unit));
-    match (digits.parse::<f64>(), size(said), own) {
-        (Ok(number), Some(said), Some(own)) if !unit.is_empty() && value.len() > digits.len() => {
-            (number * said / own).round().to_string()
-        }
-        _ => value.to_owned(),
-    }
-}
-
-/// Returns a setting's `pg_settings.context`, which says who may change it and when. Returns an empty string for a
-/// setting that PostgreSQL does not have.
-pub(super) fn context_of(name: &str) -> &'static str {
-    DESCRIBED.get(&name.to_lowercase()).map_or("", |known| known.rest[0].1)
 }
 
 fn optional(value: &str) -> Datum {

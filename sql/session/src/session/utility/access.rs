@@ -30,8 +30,8 @@ impl UtilityStatement for AccessStatement {
                 AccessStatement::DropOwned { roles, cascade } => {
                     session.drop_owned(roles, *cascade).await.map(|()| "DROP OWNED")?
                 }
-                AccessStatement::CreateSchema { name, owner, if_not_exists, elements } => session
-                    .create_schema(name.as_deref(), owner, *if_not_exists, elements)
+                AccessStatement::CreateSchema { name, owner, if_not_exists, elements, qualifiers } => session
+                    .create_schema(name.as_deref(), owner, *if_not_exists, (elements, qualifiers))
                     .await
                     .map(|()| "CREATE SCHEMA")?,
             };
@@ -125,11 +125,15 @@ impl Session {
         name: Option<&str>,
         owner: &RoleName,
         if_not_exists: bool,
-        elements: &[String],
+        (elements, qualifiers): (&[String], &[String]),
     ) -> SqlResult<()> {
         let before = self.snapshot();
         let role = roles::resolve(&before, owner)?;
         let name = name.map_or_else(|| before.roles().name_of(role), str::to_owned);
+        if let Some(other) = qualifiers.iter().find(|other| **other != name) {
+            let message = format!("CREATE specifies a schema ({other}) different from the one being created ({name})");
+            return Err(SqlError::new(SqlState("42P15"), message));
+        }
         let text = format!("CREATE SCHEMA {}{}", if if_not_exists { "IF NOT EXISTS " } else { "" }, quoted(&name));
         self.schema_change(SchemaStatement::Define(&text, "CREATE SCHEMA"), false).await?;
         if before.has_schema(&name) || self.snapshot().securable_schema(&name)?.is_builtin() != (name == "public") {

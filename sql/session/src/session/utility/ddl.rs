@@ -148,6 +148,13 @@ impl UtilityStatement for WithText<Ddl> {
             {
                 Box::pin(session.detach_concurrently(change, alter, sql, single))
             }
+            Ddl::AlterTable(alter) if matches!(alter.actions[..], [AlterAction::Attach(..)]) => Box::pin(async move {
+                // Only PostgreSQL's analyser knows the position of a mistake in the bound.
+                let (catalog, facts) = (session.snapshot(), session.facts());
+                session.schema_change(change, single).await.map_err(|error| {
+                    mistake_in(sql, &catalog, &facts).filter(|found| found.message == error.message).unwrap_or(error)
+                })
+            }),
             _ => Box::pin(session.schema_change(change, single)),
         }
     }
@@ -163,10 +170,7 @@ impl Session {
         single: bool,
     ) -> SqlResult<RunningStatement> {
         let (catalog, facts) = (self.snapshot(), self.facts());
-        let mistake = || {
-            let error = catalog::analyzer_catalog::of(sql, &catalog).ok()?.mistake_in_table(sql, &facts)?;
-            Some(SqlError::located(error, sql)).filter(|error| error.position.is_some())
-        };
+        let mistake = || mistake_in(sql, &catalog, &facts);
         if create.columns.iter().any(|column| matches!(column.value, Some(ColumnValue::Generated(_)))) {
             let is_of_clause =
                 |error: &SqlError| matches!(error.sqlstate.0, "42601" | "42P10" | "42P17" | "42P20" | "42803");
@@ -253,4 +257,10 @@ impl Session {
             catalog.seen_from(self.searched(&catalog, true)).creation_schema(&create.name, create.temporary)?;
         Ok((RelationName::qualified(&schema, &create.name.name), catalog.has_relation(&schema, &create.name.name)))
     }
+}
+
+/// Returns the error that PostgreSQL's analyser finds in CREATE TABLE or ALTER TABLE, if it has a position.
+fn mistake_in(sql: &str, catalog: &catalog::CatalogSnapshot, facts: &pg::SessionSnapshot) -> Option<SqlError> {
+    let error = catalog::analyzer_catalog::of(sql, catalog).ok()?.mistake_in_table(sql, facts)?;
+    Some(SqlError::located(error, sql)).filter(|error| error.position.is_some())
 }

@@ -126,6 +126,11 @@ fn check(catalog: &CatalogSnapshot, MaintenanceTarget { table: name, columns }: 
     match catalog.resolve(name.0.as_deref(), &name.1) {
         Ok(table) => match columns.iter().find(|column| table.position(column).is_none()) {
             Some(column) => Err(SqlError::undefined_column(column, &table.name)),
+            None if let Some(twice) = (1..columns.len()).find(|at| columns[..*at].contains(&columns[*at])) => {
+                let message =
+                    format!("column \"{}\" of relation \"{}\" appears more than once", columns[twice], table.name);
+                Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message))
+            }
             None => Ok(()),
         },
         Err(error) => schema_of(catalog, name).map(drop).ok_or(error),
