@@ -2,6 +2,7 @@
 //! constant folding.
 
 pub(crate) mod analysis;
+mod arbiters;
 pub mod binding;
 pub(crate) mod casts;
 mod collations;
@@ -16,6 +17,7 @@ pub(crate) mod privileges;
 pub mod qualifiers;
 mod renamed_labels;
 pub(crate) mod row_security;
+mod row_versions;
 pub mod securables;
 pub(crate) mod sql_body;
 pub mod system_rows;

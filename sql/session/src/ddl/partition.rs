@@ -205,7 +205,6 @@ fn merged(
     check_generation(known, column, what == "column")?;
     known.compression = known.compression.take().or_else(|| column.compression.clone());
     known.value = column.value.clone().or(known.value.take());
-
     known.not_null |= column.not_null;
     Ok(Some(at))
 }

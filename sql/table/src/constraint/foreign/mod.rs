@@ -47,6 +47,16 @@ impl ConstraintEnforcer<'_> {
         self.state.catalog.by_id(key.parent).ok_or_else(|| SqlError::internal("a foreign key without a parent"))
     }
 
+    /// Returns the encodings under which [`name_of`] finds the children of a parent. As in PostgreSQL 15, texts are
+    /// compared under the parent's collation if that is nondeterministic, and otherwise under the child's.
+    fn child_encodings(&self, child: &Table, key: &ForeignKeyDescriptor) -> SqlResult<Vec<key::KeyColumn>> {
+        let (parent, mut encodings) = (self.parent(key)?, encodings_of(child, &key.columns));
+        for (encoding, at) in encodings.iter_mut().zip(&key.referenced) {
+            encoding.collator = merging(parent, *at).or(encoding.collator);
+        }
+        Ok(encodings)
+    }
+
     /// Converts a parent's key values to the types of the child's foreign key columns. Returns `None` if a value does
     /// not fit its new type, so that no child row can match.
     fn of_children(
@@ -134,15 +144,15 @@ fn types_of(table: &Table, positions: &[usize]) -> Vec<PgType> {
 /// Returns the encodings that [`name_of`] uses for the columns at `positions`.
 fn encodings_of(table: &Table, positions: &[usize]) -> Vec<key::KeyColumn> {
     let encoding = |at: &usize| {
-        let column = &table.columns[*at];
-        let collator = column.collator.filter(|collator| !collator.is_deterministic());
-        key::KeyColumn {
-            nullable: true,
-            collator,
-            ..key::KeyColumn::primary(column.column_type.pg_type.plain().key_type())
-        }
+        let of = table.columns[*at].column_type.pg_type.plain().key_type();
+        key::KeyColumn { nullable: true, collator: merging(table, *at), ..key::KeyColumn::primary(of) }
     };
     positions.iter().map(encoding).collect()
+}
+
+/// Returns the collator of the column at position `at` if it is nondeterministic.
+fn merging(table: &Table, at: usize) -> Option<pg::collation::Collator> {
+    table.columns[at].collator.filter(|collator| !collator.is_deterministic())
 }
 
 /// Encodes values as a lookup key: equal values get equal bytes.
@@ -164,6 +174,7 @@ fn converted(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Opti
             || from != to && to.below_domains() == PgType::Bpchar && text::without_padding(value, *from).ends_with(' ');
         match exactly(value, *from, to.plain(), &DEFAULT_SETTINGS) {
             Ok(_) if is_padded() => Ok(None),
+            Ok(new) if is_cut(value, &new, *from, *to) => Ok(None),
             Ok(value) => Ok(Some(value)),
             Err(error) if error.sqlstate.0.starts_with("22") || error.sqlstate == SqlState::CHECK_VIOLATION => Ok(None),
             Err(error) => Err(error),
@@ -172,11 +183,28 @@ fn converted(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Opti
     values.iter().zip(from.iter().zip(to)).map(one).collect()
 }
 
+/// Returns whether converting `value` to `new` has lost a part of it: a time of day, digits of a float, or the end of a
+/// long name.
+fn is_cut(value: &Datum, new: &Datum, from: PgType, to: PgType) -> bool {
+    from != to
+        && matches!(to.below_domains(), PgType::Date | PgType::Float4 | PgType::Name)
+        && !exactly(new, to, from.below_domains().plain(), &DEFAULT_SETTINGS).is_ok_and(|back| back == *value)
+}
+
 /// Converts a value to the column type `to`. Unlike a cast, it fails rather than round 1.5 to an integer, because it
 /// converts through the value's text form.
 fn exactly(value: &Datum, from: PgType, to: ColumnType, settings: &FormatSettings) -> SqlResult<Datum> {
     if value.is_null() || (from == to.pg_type && from != PgType::Bpchar) {
         return to.fit(value.clone());
+    }
+    // The shortest text of a float is not its exact value, so another float type would read a different number.
+    let float = match (value, to.pg_type.below_domains()) {
+        (Datum::Float4(number), PgType::Float8) => Some(Datum::Float8(f64::from(*number))),
+        (Datum::Float8(number), PgType::Float4) => Some(Datum::Float4(*number as f32)),
+        _ => None,
+    };
+    if let Some(float) = float {
+        return exactly(&float, to.pg_type.below_domains(), to, settings);
     }
     let out_of_range =
         |_| SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, format!("{} out of range", to.pg_type.sql_name()));
