@@ -52,8 +52,6 @@ const SUPPORTED: &[(O, Tags)] = &[
 /// The kinds of objects whose DDL statements FlareDB rejects as unsupported (0A000), with their command tags.
 const UNSUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_ACCESS_METHOD, tags!("ACCESS METHOD")),
-    (O::OBJECT_COLLATION, tags!("COLLATION")),
-    (O::OBJECT_CAST, tags!("CAST")),
     (O::OBJECT_CONVERSION, tags!("CONVERSION")),
     (O::OBJECT_EVENT_TRIGGER, tags!("EVENT TRIGGER")),
     (O::OBJECT_FDW, tags!("FOREIGN DATA WRAPPER")),
@@ -120,12 +118,18 @@ pub(super) fn of_definition(node: &Node) -> Result<Option<&'static str>> {
         Node::AlterTableMoveAllStmt(_) => Some("ALTER … ALL IN TABLESPACE"),
         Node::AlterDatabaseRefreshCollStmt(_) => Some("ALTER DATABASE … REFRESH COLLATION VERSION"),
         Node::ImportForeignSchemaStmt(_) => Some("IMPORT FOREIGN SCHEMA"),
-        Node::SecLabelStmt(_) => Some("SECURITY LABEL"),
+        // Labels belong to providers, which are modules in C. PostgreSQL has none by default either.
+        Node::SecLabelStmt(label) => {
+            let message = match label.provider.as_deref() {
+                Some(provider) => format!("security label provider \"{provider}\" is not loaded"),
+                None => "no security label providers have been loaded".to_owned(),
+            };
+            return Err(rupg_common::Error::new(rupg_common::SqlState::INVALID_PARAMETER_VALUE, message));
+        }
         Node::LoadStmt(_) => Some("LOAD"),
-        _ if let Some(tag) = tag(SUPPORTED) => return Ok(Some(tag)),
         _ => tag(UNSUPPORTED),
     };
-    missing.map_or(Ok(None), |name| Err(not_yet(name)))
+    missing.map_or_else(|| Ok(tag(SUPPORTED)), |name| Err(not_yet(name)))
 }
 
 /// Returns the kind of object that an `ALTER … RENAME` names after ALTER. For example, for ALTER TABLE … RENAME COLUMN

@@ -57,9 +57,6 @@ pub const COLUMN: Definitions = &[("n_distinct", Real(-1.0, f64::MAX)), ("n_dist
 pub const BTREE: Definitions =
     &[FILL_FACTOR, ("deduplicate_items", Boolean), ("vacuum_cleanup_index_scale_factor", Real(0.0, 1e10))];
 
-/// The options of the GiST operator classes that store a signature.
-pub const SIGNATURE: Definitions = &[("siglen", Integer(1, 2024))];
-
 /// Returns the parameters of a built-in index method; `None` for a method of an extension.
 pub fn of_method(method: &str) -> Option<Definitions> {
     Some(match method {

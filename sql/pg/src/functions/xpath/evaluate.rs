@@ -3,13 +3,13 @@
 use rupg_common::Result;
 
 use super::{
-    library::{Context, Object},
+    library::{Focus, Object},
     document::{Kind, Tree},
     syntax::{Axis, Expr, Step},
 };
 use crate::functions::interrupt;
 
-impl Context<'_> {
+impl Focus<'_> {
     /// Evaluates an expression. Fails with 22000 for an operand of the wrong type or an unknown function.
     pub(super) fn evaluate(self, expr: &Expr) -> Result<Object> {
         Ok(match expr {
@@ -92,7 +92,7 @@ impl Context<'_> {
         for predicate in predicates {
             let size = nodes.len();
             for (position, node) in (1..).zip(std::mem::take(&mut nodes)) {
-                let passes = match (Context { node, position, size, ..self }).evaluate(predicate)? {
+                let passes = match (Focus { node, position, size, ..self }).evaluate(predicate)? {
                     Object::Number(number) => number == position as f64,
                     other => other.boolean(),
                 };

@@ -22,7 +22,7 @@ pub(super) enum Object {
 
 /// The node at which an expression is evaluated, and its place in the list that a predicate filters.
 #[derive(Clone, Copy)]
-pub(super) struct Context<'a> {
+pub(super) struct Focus<'a> {
     pub tree: &'a Tree,
     pub node: usize,
     /// Counted from 1.
@@ -78,7 +78,7 @@ fn round(number: f64) -> f64 {
     if number - number.floor() >= 0.5 { number.ceil() } else { number.floor() }
 }
 
-impl Context<'_> {
+impl Focus<'_> {
     /// Calls a function. Fails with 22000 if none has this name and number of arguments.
     pub(super) fn call(self, name: &str, arguments: &[Object]) -> Result<Object> {
         let (tree, here) = (self.tree, Object::Nodes(vec![self.node]));

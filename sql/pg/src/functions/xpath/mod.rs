@@ -15,7 +15,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Array, Value, escape_xml};
 
 use document::Tree;
-use library::{Context, Object};
+use library::{Focus, Object};
 
 /// Implements `xpath(path, xml [, namespaces])`, which returns `xml[]`.
 pub(crate) fn values(arguments: &[Value]) -> Result<Value> {
@@ -49,7 +49,7 @@ fn run(arguments: &[Value]) -> Result<Option<(Tree, Object)>> {
         return Err(Error::new(SqlState::DATA_EXCEPTION, "empty XPath expression"));
     }
     let tree = Tree::parse(text)?;
-    let result = Context { tree: &tree, node: Tree::ROOT, position: 1, size: 1 }.evaluate(&syntax::parse(path, &namespaces)?)?;
+    let result = Focus { tree: &tree, node: Tree::ROOT, position: 1, size: 1 }.evaluate(&syntax::parse(path, &namespaces)?)?;
     Ok(Some((tree, result)))
 }
 
