@@ -28,13 +28,18 @@ from tests.harness.servers import FlareDB, Postgres
 
 REGRESS = "src/test/regress"
 DATABASE = "regression"
-CACHE = pathlib.Path(os.environ.get("FLAREDB_CACHE_DIR") or pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "flaredb")
+USER_CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache")
+CACHE = pathlib.Path(os.environ.get("FLAREDB_CACHE_DIR") or USER_CACHE / "flaredb")
 # A message below the level of an error, with the lines that continue it.
-NOTICE = re.compile(r"^(?:NOTICE|WARNING|INFO):  .*\n(?:(?:DETAIL|HINT|CONTEXT):  |drop cascades to ).*\n(?:drop cascades to .*\n)*|^(?:NOTICE|WARNING|INFO):  .*\n", re.MULTILINE)
+NOTICE = re.compile(r"^(?:NOTICE|WARNING|INFO):  .*\n(?:(?:DETAIL:  |HINT:  |CONTEXT:  |drop cascades to ).*\n)*", re.MULTILINE)
 # A function that the file defines to return a plan or a part of one. The group is its name.
 PLAN_FUNCTION = re.compile(r"\bcreate\s+(?:or\s+replace\s+)?function\s+(\w+).*\bexplain\b", re.IGNORECASE | re.DOTALL)
+# The name of an object that a statement creates.
+CREATED = re.compile(r"\bcreate\s+(?:\w+\s+){0,3}?(?:table|view|index|sequence|function|type|domain|schema|role|user)\s+(?:\w+\.)?(\w+)")
 KINDS = {
-    "value": "both succeed, with other rows",
+    "value": "both succeed, with other rows: a silent difference",
+    "sequel": "the same, but after a statement that names the same object failed on one server only",
+    "order": "both succeed, with the same rows in another order",
     "accepted": "only PostgreSQL fails",
     "internal": "XX000, or no answer",
     "refused": "0A000",
@@ -96,25 +101,34 @@ def expected(scripts, folder):
     return [{int(at): Answer(*answer) for at, answer in found.items()} for found in json.loads(cached.read_text())]
 
 
-def kind(statement, ours, theirs, plan_functions):
-    """Returns the key in `KINDS` for two answers that differ."""
+def kind(statement, ours, theirs):
+    """Returns the key in `KINDS` for two answers that differ. `compare` tells sequels and plans from values."""
     if ours is None or (ours.failed() and ours.sqlstate == "XX000" != theirs.sqlstate):
         return "internal"
     if ours.failed():
         return "refused" if ours.sqlstate == "0A000" != theirs.sqlstate else "message" if theirs.failed() else "error"
     if theirs.failed():
         return "accepted"
-    if plan_functions.intersection(re.findall(r"\w+", statement)):
-        return "plan"
-    return "message" if agrees(statement, NOTICE.sub("", ours.text), NOTICE.sub("", theirs.text)) else "value"
+    rows = [NOTICE.sub("", answer.text) for answer in (ours, theirs)]
+    return "message" if agrees(statement, *rows) else "order" if agrees("", *rows) else "value"
 
 
 def compare(script, ours, theirs):
     """Returns how many statements were compared, and the number and kind of each one that differs."""
     counted = [(at, statement) for at, statement in enumerate(script.statements) if statement is not None and at in theirs]
-    plan_functions = {match.group(1) for match in map(PLAN_FUNCTION.search, re.split(r"\\echo ~~", "".join(script.out))) if match}
-    differing = [(at, statement) for at, statement in counted if at not in ours or not agrees(statement, ours[at].text, theirs[at].text)]
-    return len(counted), [(at, kind(statement, ours.get(at), theirs[at], plan_functions)) for at, statement in differing]
+    text = re.sub(r"--.*", "", "".join(script.out).lower())
+    plan_functions = {match.group(1) for match in map(PLAN_FUNCTION.search, text.split("\\echo ~~")) if match}
+    created, diverged, differences = set(CREATED.findall(text)), set(), []
+    for at, statement in counted:
+        if at in ours and agrees(statement, ours[at].text, theirs[at].text):
+            continue
+        label, words = kind(statement, ours.get(at), theirs[at]), re.findall(r"\w+", re.sub(r"--.*", "", statement.lower()))
+        if label == "value":
+            label = "plan" if plan_functions.intersection(words) else "sequel" if diverged.intersection(words) else label
+        elif at in ours and ours[at].failed() != theirs[at].failed() and words[:1] != ["select"]:
+            diverged.update(created.intersection(words))
+        differences.append((at, label))
+    return len(counted), differences
 
 
 def describe(name, at, label, ours, theirs):
