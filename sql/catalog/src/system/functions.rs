@@ -247,7 +247,8 @@ pub fn shown(snapshot: &CatalogSnapshot, what: DefinitionFunction, arguments: &[
         |object| analyzer_catalog::about(object.id, snapshot),
     )?;
     let schemas: Vec<String> = snapshot.searched().schemas().map(ToOwned::to_owned).collect();
-    let pretty = matches!(arguments.get(1), Some(Datum::Bool(true)));
+    // `pg_get_viewdef(view, wrap_column)` implies the pretty form.
+    let pretty = matches!(arguments.get(1), Some(Datum::Bool(true) | Datum::Int4(_)));
     match (names.shown(what, oid, (&schemas, pretty)).map_err(SqlError::from), object) {
         (Err(_), Some(object)) if let Some(text) = stored_text(what, object) => {
             Ok(Datum::text(snapshot.without_aliases(&text)))

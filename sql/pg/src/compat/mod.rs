@@ -33,3 +33,4 @@ pub(crate) mod text_search;
 pub(crate) mod view_columns;
 pub(crate) mod view_writes;
 pub(crate) mod wait_policy;
+pub(crate) mod xml_table;

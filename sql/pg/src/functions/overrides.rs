@@ -110,6 +110,7 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (super::conversion::CONVERT_FROM, Implementation::Called(super::conversion::convert_from)),
     (super::conversion::CONVERT_TO, Implementation::Called(super::conversion::convert_to)),
     (super::conversion::CONVERT, Implementation::Called(super::conversion::convert)),
+    (super::xpath::table::OID, Implementation::Set(super::xpath::table::rows)),
     (2931, Implementation::Called(|_, arguments| super::xpath::values(arguments))),
     (2932, Implementation::Called(|_, arguments| super::xpath::values(arguments))),
     (2614, Implementation::Called(|_, arguments| super::xpath::exists(arguments))),
@@ -358,6 +359,10 @@ pub(crate) fn register() {
         collations::runtime::rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
         builtin::add_system_proc(check_table::row(OWN_FUNCTIONS, HANDED_OUT));
         builtin::add_system_proc(json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT));
+        builtin::add_system_proc(super::xpath::table::row(
+            OWN_FUNCTIONS,
+            json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT),
+        ));
         builtin::add_system_proc(super::current_of::row(OWN_FUNCTIONS, HANDED_OUT));
         super::column_size::stored_row(HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
         builtin::add_system_proc(ProcRow {

@@ -122,6 +122,34 @@ pub fn of_table(
     Ok(all)
 }
 
+/// Returns the COMMENT statements for the checks and indexes that a LIKE clause has copied to the table `new`, which
+/// exists by now.
+pub fn part_comments(catalog: &CatalogSnapshot, like: &LikeClause, new: &RelationName) -> SqlResult<Vec<String>> {
+    let (Ok(source), Ok(copy), true) = (catalog.relation(&like.table), catalog.relation(new), like.comments) else {
+        return Ok(Vec::new());
+    };
+    let index = |name: &str| format!("INDEX {}", RelationName::qualified(&copy.schema, name));
+    let checks = source.checks.iter().filter(|_| like.constraints);
+    let mut subjects =
+        Vec::from_iter(checks.map(|own| (oids::of(own.id), format!("CONSTRAINT {} ON {new}", quoted(&own.name)))));
+    if like.indexes {
+        subjects.extend(copy.primary_key.iter().map(|name| (oids::primary_index(source), index(name))));
+        subjects.extend(source.indexes.iter().filter_map(|old| {
+            let own = copy.indexes.iter().find(|own| own.is_like((copy, source), old))?;
+            Some((oids::of(old.id), index(&own.name)))
+        }));
+        subjects.extend(source.expression_indexes.iter().filter_map(|old| {
+            Some((oids::of(old.id), index(&copy.expression_indexes.iter().find(|own| own.is_like(old))?.name)))
+        }));
+    }
+    let comments = user_objects::descriptions(catalog, Some(oids::of(source.id)))?;
+    let statement = |(oid, subject): (u32, String)| {
+        let comment = comments.iter().find(|comment| comment.subject.oid == oid)?;
+        Some(format!("COMMENT ON {subject} IS '{}'", comment.text.replace('\'', "''")))
+    };
+    Ok(subjects.into_iter().filter_map(statement).collect())
+}
+
 /// Returns the statements that copy the statistics objects of `table` to the table `new`.
 fn statistics(catalog: &CatalogSnapshot, table: &TableDescriptor, new: &RelationName) -> SqlResult<Vec<String>> {
     let all = || catalog.of_kind(pg::ObjectKind::Statistics);

@@ -64,6 +64,9 @@ impl Session {
         let is_configuration = name.eq_ignore_ascii_case(super::settings::TEXT_SEARCH);
         let configuration = value.filter(|_| is_configuration).map(|value| self.configuration(value)).transpose()?;
         self.apply_setting(name, configuration.as_deref().or(value), local)?;
+        if !local {
+            self.settings.keep_after_frames(name);
+        }
         value.into_iter().for_each(|value| self.note_ignored_setting(name, value));
         Ok(())
     }

@@ -486,6 +486,11 @@ impl Settings {
             self.name_users();
         }
     }
+    /// Lets a setting's current value outlast the SET clauses of the running functions, as SET without LOCAL does.
+    pub(super) fn keep_after_frames(&mut self, name: &str) {
+        self.frames.iter_mut().for_each(|frame| frame.outer.retain(|(own, _)| !own.eq_ignore_ascii_case(name)));
+    }
+
     fn name_users(&mut self) {
         let [session, role] = [SESSION_AUTHORIZATION, ROLE].map(|name| self.values.rows[PLACES[name]].as_str());
         let current = self.definer().map_or(if role == "none" { session } else { role }, |(_, name)| name);

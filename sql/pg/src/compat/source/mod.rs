@@ -51,6 +51,11 @@ impl ParsedStatement {
             return Ok(None);
         }
         let text = &self.text[..self.range.end];
+        if let Some(edits) = super::xml_table::edits(text, &mut node)?
+            && let Some(text) = edits.apply(text)
+        {
+            return Ok(parse(&text).map_err(|error| edits.locate(error))?.pop().map(|rewritten| (rewritten, edits)));
+        }
         let edits = edits(text, node, Scope::new(&env, parameters));
         let Some(text) = edits.apply(text) else { return Ok(None) };
         let corrected = parse(&text).map_err(|error| edits.locate(error))?.pop();
@@ -88,7 +93,7 @@ pub(crate) fn has_candidates(statement: &mut Node, env: &dyn Env) -> bool {
                 Node::InsertStmt(insert) => {
                     !conflict_defaults::assignments(insert).is_empty() || set_values::has_call(insert)
                 }
-                other => matches!(other, Node::RangeFunction(_)),
+                other => matches!(other, Node::RangeFunction(_) | Node::RangeTableFunc(_)),
             };
         });
     }

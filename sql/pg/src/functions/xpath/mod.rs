@@ -10,6 +10,7 @@ mod document;
 mod evaluate;
 mod library;
 mod syntax;
+pub(crate) mod table;
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Array, Value, escape_xml};
@@ -49,16 +50,16 @@ fn run(arguments: &[Value]) -> Result<Option<(Tree, Object)>> {
         return Err(Error::new(SqlState::DATA_EXCEPTION, "empty XPath expression"));
     }
     let tree = Tree::parse(text)?;
-    let result = Focus { tree: &tree, node: Tree::ROOT, position: 1, size: 1 }.evaluate(&syntax::parse(path, &namespaces)?)?;
+    let result =
+        Focus { tree: &tree, node: Tree::ROOT, position: 1, size: 1 }.evaluate(&syntax::parse(path, &namespaces)?)?;
     Ok(Some((tree, result)))
 }
 
 /// Reads a two-dimensional array as pairs of a prefix and a namespace URI.
 fn namespaces(pairs: &Array<Value>) -> Result<Vec<(&str, &str)>> {
     if !pairs.values.is_empty() && !matches!(&pairs.dims[..], [_, second] if second.len == 2) {
-        return Err(Error::new(SqlState::DATA_EXCEPTION, "invalid array for XML namespace mapping").with_detail(
-            "The array must be two-dimensional with length of the second axis equal to 2.".to_owned(),
-        ));
+        return Err(Error::new(SqlState::DATA_EXCEPTION, "invalid array for XML namespace mapping")
+            .with_detail("The array must be two-dimensional with length of the second axis equal to 2.".to_owned()));
     }
     let mut all = Vec::new();
     for pair in pairs.values.chunks(2) {

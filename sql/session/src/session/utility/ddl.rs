@@ -240,6 +240,9 @@ impl Session {
         for step in std::iter::once(Ddl::CreateTable(whole)).chain(indexes) {
             self.schema_change(SchemaStatement::Ddl(&step, sql), false).await?;
         }
+        for like in create.likes.iter().filter(|_| !exists) {
+            comments.extend(definition::part_comments(&self.snapshot(), like, &name)?);
+        }
         for text in comments {
             self.schema_change(SchemaStatement::Define(&text, "COMMENT"), false).await?;
         }
