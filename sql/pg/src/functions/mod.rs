@@ -17,3 +17,4 @@ pub(crate) mod record_image;
 pub(crate) mod sizes;
 pub(crate) mod text_search;
 pub(crate) mod trigger_functions;
+pub(crate) mod xpath;

@@ -64,6 +64,9 @@ impl Session {
         let is_configuration = name.eq_ignore_ascii_case(super::settings::TEXT_SEARCH);
         let configuration = value.filter(|_| is_configuration).map(|value| self.configuration(value)).transpose()?;
         self.apply_setting(name, configuration.as_deref().or(value), local)?;
+        if !local {
+            self.settings.keep_after_frames(name);
+        }
         value.into_iter().for_each(|value| self.note_ignored_setting(name, value));
         Ok(())
     }
@@ -126,7 +129,7 @@ impl Session {
     /// 55P02 for a setting that is fixed at login.
     pub(super) fn check_setting(&self, name: &str, user: u32) -> SqlResult<()> {
         self.check_setting_privilege(name, user)?;
-        if super::tables::context_of(name).ends_with("backend") {
+        if super::setting_descriptions::context_of(name).ends_with("backend") {
             let message = format!("parameter \"{}\" cannot be set after connection start", name.to_lowercase());
             return Err(SqlError::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, message));
         }
