@@ -73,3 +73,42 @@ create table typed (m mail primary key);
 insert into typed values ('Ann');
 insert into typed values ('ANN');
 select * from typed where m = 'aNN';
+
+-- Conditions and keys that must not be moved across a grouping.
+select count(*) from t group by name having name collate "C" = 'abc' or name collate "C" = 'ABC' or name collate "C" = 'Abc';
+select n from (select name, count(*) over (partition by name) as n from t) s where name collate "C" = 'Abc';
+create table spelled (k text primary key, n int);
+insert into spelled values ('a', 1), ('A', 2);
+select count(*) from (select from spelled group by k collate ci, n) s;
+select greatest('a' collate ci, 'A'), least('a' collate ci, 'A', null), greatest('A' collate ci, 'a');
+select count(*) from t where id < 0 and name like 'a%';
+
+-- ON CONFLICT chooses among indexes by their collations.
+create table handle (h text, c text collate "C" unique, i text collate ci unique);
+create unique index handle_exact on handle (h collate "C");
+create unique index handle_caseless on handle (h collate ci);
+insert into handle values ('a');
+insert into handle values ('A') on conflict (h) do nothing;
+insert into handle values ('A') on conflict (h collate ci) do nothing;
+insert into handle values ('A') on conflict (h collate "C") do nothing;
+insert into handle values ('A') on conflict (h collate bare) do nothing;
+insert into handle values ('b', 'b', 'b') on conflict (c collate "C") do nothing;
+insert into handle values ('c', 'c', 'B') on conflict (i collate ci) do nothing;
+insert into handle values ('c', 'c', 'B') on conflict (i collate "C") do nothing;
+select indexdef from pg_indexes where tablename = 'handle' order by indexname;
+
+-- A foreign key follows the collation of the referenced column.
+create table reply (author text references account on update cascade on delete cascade);
+create index on reply (author);
+insert into reply values ('ANNE@x'), ('anne@X');
+update account set mail = 'Anna@x';
+table reply;
+create function nothing() returns trigger language plpgsql as 'begin return old; end';
+create trigger nothing before delete on reply for each row execute function nothing();
+insert into reply values ('ANNA@X');
+delete from account;
+select count(*) from reply;
+create table strict (k text collate ci references spelled);
+insert into strict values ('a');
+delete from spelled where k = 'a';
+update strict set k = 'ä';
