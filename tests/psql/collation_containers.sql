@@ -22,6 +22,8 @@ select t from t where p >= ('b', '')::pair order by p limit 2;
 select '{"B": 1, "aa": 1}'::jsonb < '{"a": 1, "cc": 1}', '{"b": 1, "aa": 1}'::jsonb < '{"C": 1, "aa": 1}', '["a\"", "B"]'::jsonb < '["a\"", "a"]';
 select greatest('"a"'::jsonb, '"B"', '"\\"'), least('"a"'::jsonb, '"B"', '1'), '"a"'::jsonb between '"A"' and '"B"';
 select min(m), max(m), greatest(min(m), 'B'), least('Ä'::citext, 'b'), min(array[t]), max(t) from t;
+select count(*) filter (where m = 'AB' collate "C"), array_agg(m order by m collate "C") from t;
+alter database collated_values refresh collation version;
 select array_agg(x) from (select case when id > 0 then row(t collate "C") end as x from t order by 1) s;
 select array_agg(t order by t) filter (where row(t, id) < row('b', 0)), count(distinct t), array_agg(distinct t) from t;
 select percentile_disc(0.5) within group (order by t), mode() within group (order by t), rank('B') within group (order by t) from t;

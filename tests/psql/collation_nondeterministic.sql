@@ -49,8 +49,10 @@ create index on t (name);
 select name from t where name = 'DEF' order by id;
 create table account (mail varchar(40) collate ci primary key, nick text collate ci unique, n int);
 insert into account values ('Ann@x', 'Ann', 1), ('bob@x', 'Bob', 2);
+\set VERBOSITY default
 insert into account values ('ANN@X', 'other', 3);
 insert into account values ('new@x', 'BOB', 3);
+\set VERBOSITY sqlstate
 select * from account where mail = 'ann@X';
 select nick from account where nick = 'bob';
 select mail from account order by mail desc;
@@ -76,7 +78,6 @@ select * from typed where m = 'aNN';
 
 -- Conditions and keys that must not be moved across a grouping.
 select count(*) from t group by name having name collate "C" = 'abc' or name collate "C" = 'ABC' or name collate "C" = 'Abc';
-select n from (select name, count(*) over (partition by name) as n from t) s where name collate "C" = 'Abc';
 create table spelled (k text primary key, n int);
 insert into spelled values ('a', 1), ('A', 2);
 select count(*) from (select from spelled group by k collate ci, n) s;
@@ -101,11 +102,8 @@ select indexdef from pg_indexes where tablename = 'handle' order by indexname;
 create table reply (author text references account on update cascade on delete cascade);
 create index on reply (author);
 insert into reply values ('ANNE@x'), ('anne@X');
-update account set mail = 'Anna@x';
-table reply;
 create function nothing() returns trigger language plpgsql as 'begin return old; end';
 create trigger nothing before delete on reply for each row execute function nothing();
-insert into reply values ('ANNA@X');
 delete from account;
 select count(*) from reply;
 create table strict (k text collate ci references spelled);

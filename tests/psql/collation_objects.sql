@@ -60,9 +60,30 @@ drop collation brief;
 drop collation if exists brief, "Bytes";
 select pg_describe_object(classid, objid, objsubid) from pg_depend
   where refobjid = (select oid from pg_collation where collname = 'book') and classid <> 'pg_rewrite'::regclass
-  and objid <> 'v'::regclass order by 1;
+  and objid not in ('v'::regclass, 'd[]'::regtype::oid) order by 1;
 drop collation other.book;
 drop collation other.book cascade;
 select * from t order by b;
 drop schema other cascade;
 insert into t values ('z');
+
+-- Definitions with COLLATE clauses.
+create table source (v varchar(10), c char(4), x text collate "C", y text collate "POSIX");
+insert into source values ('a', 'a');
+create view sized as select v collate "C" as v, c collate "sv-x-icu" as c, x from source order by v collate "POSIX";
+create table kept as select w from (select v collate "C" as w from source) s;
+create table alike (like sized);
+select attrelid::regclass, attname, format_type(atttypid, atttypmod), attcollation::regcollation from pg_attribute
+  where attrelid in ('sized'::regclass, 'kept'::regclass, 'alike'::regclass) and attnum > 0 order by attrelid::regclass::text, attnum;
+select pg_get_viewdef('sized'), pg_get_viewdef('sized', true);
+create or replace view sized as select v collate "C" as v, c collate "sv-x-icu" as c, y as x from source;
+create table computed (a text, b text generated always as (lower(a) collate "C") stored, c bool default ('a' < 'B' collate "en-x-icu"));
+insert into computed values ('É') returning *;
+select pg_get_expr(adbin, adrelid), pg_get_expr(adbin, adrelid, true) from pg_attrdef where adrelid = 'computed'::regclass order by adnum;
+create index on source ((x || y));
+create index concatenated on source ((x || y) collate "C", lower(v) collate "de-x-icu" desc, (v::text) collate "POSIX");
+select pg_get_indexdef('concatenated'::regclass);
+select count(*) from source where c = 'a ' collate "C";
+create collation backwards (provider = icu, locale = '@colBackwards=yes');
+select 'coté' > 'côte' collate backwards, 'backwards'::regcollation, to_regcollation('"de-x-icu"'), to_regcollation('nothing');
+select pg_collation_actual_version(oid) = collversion from pg_collation where collname in ('backwards', 'C') order by collname;

@@ -16,7 +16,7 @@ select code from k where code >= 'z ' order by code;
 select name from k where (name, n) > ('z', 0) order by name, n;
 update k set name = 'Ä' where name = 'ä' returning *;
 insert into k values ('Z', 'zz', 0) on conflict (name) do update set n = -1 returning *;
-delete from k where name < 'ab' returning name;
+with gone as (delete from k where name < 'ab' returning name) select name from gone order by 1;
 
 -- Enough rows for the planner to choose indexes.
 create table big (id int primary key, t text collate "de-x-icu", plain text);
@@ -76,6 +76,7 @@ select a from kept order by a;
 select attrelid::regclass, attname, collname from pg_attribute join pg_collation c on c.oid = attcollation
   where attrelid::regclass::text in ('source', 'alike', 'heir', 'result', 'kept') order by attrelid, attnum;
 select column_name, collation_name from information_schema.columns where table_name = 'source' order by ordinal_position;
+set client_min_messages = warning;
 create table wrong (a text) inherits (source);
 create table wrong as select a || w as both from source;
 

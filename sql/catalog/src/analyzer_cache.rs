@@ -36,6 +36,8 @@ pub(super) struct Sources {
     pub system: BTreeSet<(&'static str, String)>,
     pub constraints: bool,
     pub default_collation: pg::collation::Collation,
+    /// Whether the catalog has the names of all collations, for `regcollation`.
+    pub names_collations: bool,
     /// All relations of the catalog, if a `regclass` value may refer to any of them.
     pub relations: Option<(Vec<Table>, Vec<Sequence>, Vec<Object>)>,
 }

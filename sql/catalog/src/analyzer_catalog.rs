@@ -41,6 +41,7 @@ fn spoken_kind(word: &str) -> Option<ObjectKind> {
         }
         "regoper" | "regoperator" => Some(ObjectKind::Operator),
         "regnamespace" => Some(ObjectKind::Schema),
+        "regcollation" => Some(ObjectKind::Collation),
         _ => None,
     }
 }
@@ -73,6 +74,8 @@ struct RequestedObjects<'a> {
     writes: bool,
     /// Whether the statement may refer to any relation without naming it, for example through `regclass`.
     speaks: bool,
+    /// Whether the statement may look up any collation through `regcollation`.
+    names_collations: bool,
     /// Whether the SQL analyser also needs the tables' CHECK constraints and indexes that call functions. True for DDL.
     constraints: bool,
     /// Whether the statement will be executed, and not only analysed. If so, the bodies of functions are needed too.
@@ -316,6 +319,7 @@ impl<'a> RequestedObjects<'a> {
             texts: vec![sql.to_owned()],
             writes: false,
             speaks: false,
+            names_collations: false,
             constraints: false,
             runs: true,
             dynamic: true,
@@ -430,6 +434,7 @@ impl<'a> RequestedObjects<'a> {
         // calls them may refer to any relation.
         self.speaks |= words.iter().any(|word| word.starts_with("pg_") && word.ends_with("_size"));
         self.speaks |= words.iter().any(|word| word.starts_with("pg_partition_"));
+        self.names_collations |= words.iter().any(|word| spoken_kind(word) == Some(ObjectKind::Collation));
         if words.contains(cluster::FLAREDB) {
             let views = words
                 .iter()
@@ -524,6 +529,7 @@ impl<'a> RequestedObjects<'a> {
             system: self.system.clone(),
             constraints: self.constraints,
             default_collation: snapshot.default_collation(),
+            names_collations: self.names_collations && self.runs,
             relations: None,
         };
         let own = analyzer_cache::of(sources(), || self.make())?;
@@ -568,6 +574,9 @@ impl<'a> RequestedObjects<'a> {
         self.tables.values().try_for_each(|table| making.table(table))?;
         self.objects.values().try_for_each(|object| making.object(object))?;
         self.omitted_partitions().into_iter().try_for_each(|id| making.names.detach(id))?;
+        if self.names_collations && self.runs {
+            making.names.add_collation_names()?;
+        }
         Ok(making.names.finish()?)
     }
 }
@@ -798,8 +807,16 @@ pub fn add(names: &mut AnalyzerCatalog, table: &TableDescriptor, snapshot: &Cata
     for (index, _) in table.exclusions() {
         names.add_exclusion(table.id, oids::of(index.id), &index.name)?;
     }
-    for (number, at) in (1..).zip(&visible) {
-        let column = &table.columns[*at];
+    add_owned_sequences(names, table, snapshot)
+}
+
+/// Records which sequences the columns of a table own.
+fn add_owned_sequences(
+    names: &mut AnalyzerCatalog,
+    table: &TableDescriptor,
+    snapshot: &CatalogSnapshot,
+) -> SqlResult<()> {
+    for (number, (_, column)) in (1..).zip(table.visible()) {
         let drawn = column.sequence.and_then(|id| snapshot.sequence(id));
         let is_own = |owner: Owner| (owner.table, owner.column) == (table.id, column.id);
         if let Some(own) = drawn.filter(|sequence| sequence.owner.is_some_and(is_own)) {

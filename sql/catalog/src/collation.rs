@@ -82,6 +82,14 @@ impl TableDescriptor {
             || self.expressions().any(names_locale)
     }
 
+    /// Returns true if a unique key may have a nondeterministic collation. A stored key then lacks its texts, so a
+    /// duplicate must be reported while its row is at hand, rather than at the commit.
+    pub fn has_opaque_unique_keys(&self) -> bool {
+        let merges = |at: usize| self.columns[at].collator.is_some_and(|own| !own.is_deterministic());
+        let unique = self.indexes.iter().filter(|index| index.unique).flat_map(|index| index.positions());
+        unique.chain(self.key.iter().copied()).any(merges)
+    }
+
     /// Returns the id and the name of each index whose entries may depend on a collator.
     fn collated_indexes(&self) -> Vec<(u32, &str)> {
         let is_collated = |at: &usize| self.columns[*at].collator.is_some();

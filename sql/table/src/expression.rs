@@ -82,6 +82,7 @@ pub struct Expression {
     gives: ColumnType,
     /// The order of the values, unless it is that of their bytes.
     collator: Option<Collator>,
+    has_collation_conflict: bool,
     /// The search path for resolving names in the bodies of called functions, when the expression is evaluated outside
     /// a session.
     body_path: Vec<String>,
@@ -158,6 +159,7 @@ impl Expression {
             reads: reads.into_iter().collect(),
             gives,
             collator: statement.collation(0).and_then(|own| own.collator),
+            has_collation_conflict: statement.has_collation_conflict(0),
             body_path: callable.body_path(),
             volatility,
             calls_users,
@@ -215,6 +217,11 @@ impl Expression {
     /// Returns the collator of the expression's values. `None` if they are not texts, or are in byte order.
     pub fn collator(&self) -> Option<Collator> {
         self.collator
+    }
+
+    /// Returns true if the expression combines different collations, so that its values have none.
+    pub fn has_collation_conflict(&self) -> bool {
+        self.has_collation_conflict
     }
 
     /// Compiles an expression over a table's rows, with the assignment cast to `column`. Fails with 42804 if there is

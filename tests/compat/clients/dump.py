@@ -41,6 +41,19 @@ CREATE TABLE base (a int);
 CREATE TABLE heir (b int) INHERITS (base);
 CREATE TABLE shop.stay (room int, first date, last date, gone bool, EXCLUDE (last WITH =) DEFERRABLE,
     EXCLUDE USING gist (room WITH =, daterange(first, last) WITH &&) WHERE (NOT gone));
+CREATE COLLATION shop.caseless (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+CREATE COLLATION shop.plain FROM "C";
+COMMENT ON COLLATION shop.caseless IS 'for addresses';
+CREATE DOMAIN shop.word AS text COLLATE "sv-x-icu";
+CREATE TABLE shop.reader (mail text COLLATE shop.caseless UNIQUE, name varchar(20) COLLATE "de-x-icu", motto shop.word,
+    code text COLLATE shop.plain CHECK (code COLLATE "en-x-icu" < 'Z'));
+CREATE INDEX reader_name ON shop.reader (name COLLATE "C", lower(mail) COLLATE "sv-x-icu");
+CREATE VIEW shop.readers AS SELECT name COLLATE shop.plain AS name FROM shop.reader ORDER BY mail COLLATE "C";
+CREATE TABLE shop.entry (word text COLLATE "en-x-icu") PARTITION BY RANGE (word);
+CREATE TABLE shop.entry_early PARTITION OF shop.entry FOR VALUES FROM ('a') TO ('M');
+CREATE TABLE shop.code (code text) PARTITION BY RANGE (code COLLATE "sv-x-icu");
+INSERT INTO shop.reader VALUES ('Ann@x', 'Zoe', 'Ä', 'a'), ('bob@x', 'adam', 'z', 'B');
+INSERT INTO shop.entry VALUES ('B'), ('ä');
 CREATE RULE kept AS ON DELETE TO base DO INSTEAD NOTHING;
 CREATE FUNCTION skipped() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = public AS $$BEGIN RETURN NULL; END$$;
 CREATE TRIGGER skipped INSTEAD OF DELETE ON shop.sold FOR EACH ROW EXECUTE FUNCTION skipped();
@@ -67,6 +80,8 @@ REFRESH MATERIALIZED VIEW shop.counts;
 QUESTIONS = """
 SELECT * FROM shop.sale;
 SELECT * FROM shop.sold;
+SELECT min(name), min(motto), min(code), count(*) FILTER (WHERE mail = 'ANN@X') FROM shop.reader;
+SELECT * FROM shop.entry ORDER BY word;
 SELECT * FROM shop.counts;
 SELECT tableoid::regclass, * FROM public.visit ORDER BY day;
 INSERT INTO shop.sale (kind, buyer) VALUES ('verse', 'Max') RETURNING *;

@@ -38,13 +38,15 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
     let (source, target) = (Cluster::start_ready(1).await, Cluster::start_ready(1).await);
     let (from, to, place) = (&source.nodes()[0], &target.nodes()[0], source.dir().join("backups"));
     let (old, new) = (from.connect().await.unwrap(), to.connect().await.unwrap());
-    for sql in
-        [SCHEMA, "INSERT INTO people (name, mood) VALUES ('Ada', 'glad'), ('Bob', 'sad')", "CREATE DATABASE shop"]
-    {
+    for sql in [
+        SCHEMA,
+        "INSERT INTO people (name, mood) VALUES ('Ada', 'glad'), ('Bob', 'sad')",
+        "CREATE DATABASE shop LOCALE 'en_US.UTF-8'",
+    ] {
         rows(&old, sql).await;
     }
-    rows(&connect(&(from.connection() + " dbname=shop")).await.unwrap(), "CREATE TABLE goods AS SELECT 7 AS price")
-        .await;
+    let goods = "CREATE TABLE goods (name text PRIMARY KEY); INSERT INTO goods VALUES ('Zinc'), ('apple'), ('Bread')";
+    rows(&connect(&(from.connection() + " dbname=shop")).await.unwrap(), goods).await;
     let back_up = || json(from.command("backup").arg("--to").arg(&place));
     let first = back_up();
     assert_eq!(back_up()["new_bytes"], 0, "an unchanged cluster adds no file");
@@ -75,7 +77,8 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
     assert_eq!(rows(&new, "SELECT string_agg(note, ' ' ORDER BY note) FROM notes").await, "Ada Bob Cy");
     assert_eq!(refusal(&new, "INSERT INTO people (name) VALUES ('Ada')").await, "23505");
     assert_eq!(rows(&new, "SELECT count(*) FROM pg_class WHERE relname = 'scratch'").await, "0");
-    assert_eq!(rows(&connect(&(to.connection() + " dbname=shop")).await.unwrap(), "TABLE goods").await, "7");
+    let shop = connect(&(to.connection() + " dbname=shop")).await.unwrap();
+    assert_eq!(rows(&shop, "SELECT name FROM goods WHERE name > 'b' ORDER BY name LIMIT 1").await, "Bread");
     assert_eq!(rows(&new, "SET ROLE ann; SELECT count(*) FROM glad").await, "2");
     assert_eq!(refusal(&new, "TABLE people").await, "42501");
 }

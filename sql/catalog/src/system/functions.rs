@@ -8,7 +8,10 @@ use super::{indexes, pg_type, privilege_inquiry, user_objects, user_objects::Des
 use crate::{
     CatalogSnapshot, Object, Sequence, TableDescriptor, analyzer_catalog,
     dependency::partition_members,
-    descriptor::{IndexColumn, IndexDescriptor, annotation::{AnnotationKind, WHOLE}},
+    descriptor::{
+        IndexColumn, IndexDescriptor,
+        annotation::{AnnotationKind, WHOLE},
+    },
     error::{SqlError, SqlResult, SqlState},
     name::{PG_CATALOG, quoted},
     oids,
@@ -70,6 +73,13 @@ const FUNCTIONS: &[(&str, Body)] = &[
     }),
     ("col_description", |names, a| names.comment(&a[0], a[1].as_i64().unwrap_or(0), None)),
     ("obj_description", |names, a| names.comment(&a[0], 0, a.get(1))),
+    ("pg_collation_actual_version", |names, a| {
+        super::pg_collation::actual_version(&names.0, number(&a[0]).unwrap_or(0))
+    }),
+    ("pg_database_collation_actual_version", |names, a| {
+        let database = names.0.databases().find(|own| Some(oids::database(own.id)) == number(&a[0]));
+        Ok(database.map_or(Datum::Null, |own| super::pg_collation::database_version(&names.0, own.id)))
+    }),
     ("pg_collation_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("pg_column_is_updatable", |names, a| match names.table_of(&a[0]) {
         Some(table) => Ok(Datum::Bool(table.family.materialized.is_none() && a[1].as_i64() > Some(0))),
@@ -535,9 +545,10 @@ impl FunctionCatalog {
     /// `pg_get_indexdef`: returns the index definition, or the text of one column if `column` is positive.
     fn index_definition(&self, datum: &Datum, column: Option<&Datum>, pretty: bool) -> Datum {
         let (columns, definition) = match (self.key_of(datum, oids::primary_index), self.index_of(datum)) {
-            (Some(table), _) => {
-                (column_names(table, &[&table.key[..], &table.key_included()[..]].concat()), primary_index_definition(table))
-            }
+            (Some(table), _) => (
+                column_names(table, &[&table.key[..], &table.key_included()[..]].concat()),
+                primary_index_definition(table),
+            ),
             (None, Some((table, index))) => {
                 (index.positions().map(|at| quoted(&table.columns[at].name)).collect(), index_definition(table, index))
             }
@@ -585,7 +596,12 @@ pub fn unique_definition(table: &TableDescriptor, index: &IndexDescriptor) -> St
         (false, true) => "UNIQUE",
         (false, false) => "UNIQUE NULLS NOT DISTINCT",
     };
-    format!("{kind} ({}){}{}", columns.collect::<Vec<_>>().join(", "), included(table, &index.included), index.deferral.words())
+    format!(
+        "{kind} ({}){}{}",
+        columns.collect::<Vec<_>>().join(", "),
+        included(table, &index.included),
+        index.deferral.words()
+    )
 }
 
 /// Returns the INCLUDE clause for the columns at these positions, or an empty string.

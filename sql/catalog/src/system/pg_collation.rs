@@ -6,7 +6,13 @@ use pg::{
 };
 
 use super::table::{SystemTable, int4, oid, text, truth};
-use crate::{CatalogSnapshot, analyzer_catalog, error::SqlResult, name::PG_CATALOG, oids};
+use crate::{
+    CatalogSnapshot, analyzer_catalog,
+    error::{SqlError, SqlResult, SqlState},
+    name::PG_CATALOG,
+    oids,
+    types::Datum,
+};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_collation");
@@ -44,10 +50,27 @@ fn push(rows: &mut SystemTable, (own, name, schema): (u32, &str, u32), definitio
             rows.amend(&[("collprovider", text("c")), ("collcollate", locale()), ("collctype", locale())])
         }
     }
-    if definition.provider == Provider::Libc && !matches!(definition.locale.as_str(), "C" | "POSIX") {
+    if definition.provider == Provider::Libc && ![oids::C_COLLATION, oids::POSIX_COLLATION].contains(&own) {
         rows.amend(&[("collencoding", int4(super::functions::UTF8_ENCODING as i32))]);
     }
-    if !definition.is_bytewise() {
-        rows.amend(&[("collversion", text(KEY_VERSION))]);
-    }
+    rows.amend(&[("collversion", version(!definition.is_bytewise()))]);
+}
+
+/// Returns the version of a collation or of a database's locale. Byte order has none.
+pub(super) fn version(has_collator: bool) -> Datum {
+    if has_collator { text(KEY_VERSION) } else { Datum::Null }
+}
+
+/// Returns the version of the locale of the database with this id.
+pub(super) fn database_version(snapshot: &CatalogSnapshot, database: u32) -> Datum {
+    version(snapshot.database_locale(database).collation().is_ok_and(|own| own.collator.is_some()))
+}
+
+/// Implements `pg_collation_actual_version`. Fails with 42704 for an unknown oid.
+pub(super) fn actual_version(snapshot: &CatalogSnapshot, collation: u32) -> SqlResult<Datum> {
+    let names = snapshot.callable(std::iter::empty()).names()?;
+    let unknown =
+        || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("collation with OID {collation} does not exist"));
+    let found = names.collation(collation).ok_or_else(unknown)?;
+    Ok(version(found.collator.is_some() && collation != oids::DEFAULT_COLLATION))
 }

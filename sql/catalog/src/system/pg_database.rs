@@ -21,6 +21,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("dattablespace", oid(oids::TABLESPACE)),
             ("datcollate", text(&locale.collate)),
             ("datctype", text(&locale.ctype)),
+            ("datcollversion", super::pg_collation::database_version(snapshot, database.id)),
         ]);
         if let Some(icu) = locale.icu {
             rows.amend(&[("datlocprovider", text("i")), ("daticulocale", text(icu))]);

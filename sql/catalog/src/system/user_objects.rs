@@ -68,7 +68,7 @@ pub struct View<'a> {
     pub object: &'a Object,
     /// The view's output columns.
     pub columns: Vec<ColumnDescriptor>,
-    /// For each column, the oid of its collation unless that is "default". May be shorter than `columns`.
+    /// For each column, the oid of its collation, if it may differ from its type's. May be shorter than `columns`.
     pub collations: Vec<Option<u32>>,
     /// `reloptions`, such as `check_option=local`.
     pub options: Vec<String>,
@@ -103,10 +103,13 @@ pub fn views(snapshot: &CatalogSnapshot) -> SqlResult<Vec<View<'_>>> {
     };
     let schemas = Vec::from_iter(snapshot.searched().schemas().map(str::to_owned));
     let views = each(snapshot, ObjectKind::View, |names, object| {
+        let collated = names.view_collations(object.id, &pg::SessionSnapshot::without_path()).unwrap_or_default();
+        let mut columns = names.columns_of_view(object.id);
+        columns.iter_mut().zip(&collated).for_each(|((.., type_mod), own)| *type_mod = own.type_mod.max(*type_mod));
         Ok(View {
             object,
-            columns: (1..).zip(names.columns_of_view(object.id)).map(column).collect(),
-            collations: names.view_collations(object.id, &pg::SessionSnapshot::without_path()).unwrap_or_default(),
+            columns: (1..).zip(columns).map(column).collect(),
+            collations: collated.iter().map(|own| own.collation).collect(),
             options: names.options_of_view(object.id),
             defaults: names.shown_defaults(oids::view(object.id), &schemas)?,
         })

@@ -102,7 +102,7 @@ impl WriteSession {
         for (storage_id, (target, keys)) in &mut pending {
             let conflict_check = match reader.is_unpublished(*storage_id) {
                 true => ConflictCheck::Read,
-                false if at_commit => ConflictCheck::AtCommit,
+                false if at_commit && !target.table.has_opaque_unique_keys() => ConflictCheck::AtCommit,
                 false => ConflictCheck::Locked(&constraints.locking),
             };
             keys.verify(target, reader.txn(*storage_id), conflict_check).await?;

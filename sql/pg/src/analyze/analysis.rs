@@ -16,7 +16,7 @@ use crate::{
     functions::{collations, overrides},
     oids::VIEWS,
     parse::{
-        in_lists, json_subscripts,
+        collate, in_lists, json_subscripts,
         parsed::{ParsedStatement, not_yet},
         walk::{each_node, each_query, try_visit_mut, visit},
     },
@@ -180,8 +180,7 @@ impl Statement {
             let analysed = Self::new(&corrected, Arc::clone(&names), declared, extended, facts);
             let mut statement = analysed.map_err(|error| edits.locate(error))?;
             if parsed.has_collate && parsed.quotes.is_none() {
-                let clauses =
-                    crate::parse::collate::conflict_collations(&parsed.text[..parsed.range.end], &parsed.node);
+                let clauses = collate::conflict_collations(&parsed.text[..parsed.range.end], &parsed.node);
                 names.match_arbiters(&mut statement.query, &clauses, &facts.schemas)?;
             }
             return Ok(statement);
@@ -190,6 +189,9 @@ impl Statement {
             return Self::new(&cast.parsed, names, declared, extended, facts).map_err(|error| cast.locate(error));
         }
         parsed.later_syntax.clone().filter(|_| facts.user.authority.is_some()).map_or(Ok(()), Err)?;
+        if parsed.has_collate && names.has_collations() && collate::has_collated_column_list(&parsed.node) {
+            return Err(not_yet("COLLATE in a column definition list"));
+        }
         let (mut node, names) = said(parsed, names)?;
         if let Node::MergeStmt(merge) = &*node
             && merge.withClause.as_ref().is_some_and(|with| with.recursive)

@@ -8,7 +8,7 @@ use rupg_sql::nodes::{CreateRangeStmt, DefineStmt, DropStmt, Node, ObjectType};
 use crate::{
     Address, AnalyzerCatalog, DefinitionOutcome, Object, ObjectKind, SessionSnapshot,
     catalog::collations::{UserCollation, not_collatable},
-    collation::{Collation, Collator, DEFAULT, Definition, Provider},
+    collation::{Collation, Collator, DEFAULT, Definition, Provider, ViewColumn, predefined},
     ddl::policy::words,
     functions::collations,
     oids::{self, object_of},
@@ -307,29 +307,76 @@ impl AnalyzerCatalog {
         }
     }
 
-    /// Fails with 42P21 or 42P22 if the view with this id has conflicting collations. Does nothing for another object.
-    pub fn check_view_collations(&self, id: u32, facts: &SessionSnapshot) -> Result<()> {
-        let is_about_collations = |error: &Error| matches!(error.state().as_str(), "42P21" | "42P22" | "42804");
-        self.view_collations(id, facts)
-            .err()
-            .filter(is_about_collations)
-            .map_or(Ok(()), |error| Err(error.with_position(None)))
+    /// Fails with 42P21 or 42P22 if the view with this id has conflicting collations, and with 42P16 if a column has
+    /// another collation than in the catalog `before`. Does nothing for another object.
+    pub fn check_view_collations(&self, id: u32, before: &Self, facts: &SessionSnapshot) -> Result<()> {
+        let new = match self.view_collations(id, facts) {
+            Err(error) if matches!(error.state().as_str(), "42P21" | "42P22" | "42804") => {
+                return Err(error.with_position(None));
+            }
+            other => other,
+        };
+        let (Ok(old), Ok(new)) = (before.view_collations(id, facts), new) else { return Ok(()) };
+        let of_type = |of: u32| self.type_collation(of).map(|own| own.oid);
+        for (at, (name, of, _)) in before.columns_of_view(id).into_iter().enumerate() {
+            let [from, to] = [&old, &new].map(|all| all.get(at).and_then(|own| own.collation).or(of_type(of)));
+            if let (Some(from), Some(to), true) = (from, to, from != to) {
+                let (from, to) = (before.collation_name(from), self.collation_name(to));
+                let message = format!("cannot change collation of view column \"{name}\" from \"{from}\" to \"{to}\"");
+                return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+            }
+        }
+        Ok(())
     }
 
-    /// Returns the oid of the collation of each column of the view with this id, where it is not "default". Fails like
-    /// a query that reads the view, and with 42P22 if a column has conflicting collations.
-    pub fn view_collations(&self, id: u32, facts: &SessionSnapshot) -> Result<Vec<Option<u32>>> {
-        let (runtime, oid) = (Runtime::naming(facts, self), oids::oid_of_relation(id));
-        let view = self.catalog().relation(oid).and_then(|relation| Some((relation, relation.view.as_ref()?)));
+    /// Returns what the COLLATE clauses and the collated columns in the view with this id make of its columns. The list
+    /// is empty if there are none. Fails like a query that reads the view, and with 42P22 if a column has conflicting
+    /// collations.
+    pub fn view_collations(&self, id: u32, facts: &SessionSnapshot) -> Result<Vec<ViewColumn>> {
         let mut texts = self.catalog().relations().filter_map(|relation| relation.view.as_ref());
         let is_collated = self.has_declared_collations() || texts.any(|view| collate::may_have_clause(&view.text));
-        let Some((view, _)) = view.filter(|_| is_collated) else { return Ok(Vec::new()) };
+        let oid = oids::oid_of_relation(id);
+        let Some(view) = self.catalog().relation(oid).filter(|own| is_collated && own.view.is_some()) else {
+            return Ok(Vec::new());
+        };
+        let runtime = Runtime::naming(facts, self);
         let Some(mut query) = rupg_analyze::view_query(&runtime, oid)? else { return Ok(Vec::new()) };
         let targets = collations::put_in(&mut query, self, &runtime, || facts.schemas.clone())?;
         if let Some((_, column)) = targets.iter().zip(&view.columns).find(|(own, _)| own.is_conflict()) {
             let message = format!("could not determine which collation to use for view column \"{}\"", column.name);
             return Err(collations::runtime::indeterminate(message));
         }
-        Ok(targets.iter().map(|own| own.collation().map(|own| own.oid).filter(|oid| *oid != DEFAULT)).collect())
+        let column = |(own, target): (&collations::Derived, &rupg_analyze::Target)| ViewColumn {
+            collation: own.collation().map(|own| own.oid),
+            type_mod: target.expr.typmod,
+        };
+        Ok(targets.iter().zip(&query.targets).map(column).collect())
+    }
+
+    /// Lets `regcollation` resolve and show the predefined collations, and the user-defined ones of this catalog.
+    pub fn add_collation_names(&mut self) -> Result<()> {
+        let built_in = predefined().iter().map(|own| (own.oid, "pg_catalog".to_owned(), own.name.clone()));
+        let of_users = self.collations.objects.iter().map(|(oid, own)| (*oid, own.schema.clone(), own.name.clone()));
+        let (all, others) = (Vec::from_iter(built_in.chain(of_users)), self.catalog().next_oid());
+        for (oid, schema, name) in all {
+            let namespace = self.namespace(&schema)?;
+            let (owner, provider, encoding, (libc_locale, locale, version)) =
+                (oids::OWNER, b'c', -1, Default::default());
+            let row = rupg_catalog::Collation {
+                oid,
+                name,
+                namespace,
+                owner,
+                provider,
+                encoding,
+                libc_locale,
+                locale,
+                version,
+            };
+            self.catalog_mut().set_next_oid(oid);
+            self.catalog_mut().create_collation(row, None);
+        }
+        self.catalog_mut().set_next_oid(others);
+        Ok(())
     }
 }

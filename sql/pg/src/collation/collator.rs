@@ -239,7 +239,7 @@ mod tests {
 
     #[test]
     fn options_that_the_library_ignores_are_refused() {
-        for locale in ["und-u-kr-latn-digit", "fr-u-kb-true", "en-US-u-va-posix", "en-US-POSIX", "de-u-co-search"] {
+        for locale in ["und-u-kr-latn-digit", "sv-u-kb-true", "en-US-u-va-posix", "en-US-POSIX", "de-u-co-search"] {
             let error = Collator::new(&Definition::new(Provider::Icu, locale)).unwrap_err();
             assert_eq!(error.state().as_str(), "0A000", "{locale}");
         }

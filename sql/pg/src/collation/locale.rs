@@ -136,8 +136,12 @@ impl Definition {
                 | ("co", "standard" | "phonebk" | "trad" | "pinyin" | "stroke" | "emoji" | "eor") => {
                     tag += &format!("{}-{key}-{value}", std::mem::take(&mut extension));
                 }
-                _ => set_option(&mut options, key, value)
-                    .ok_or_else(|| not_yet(&format!("the option {key}-{value} of a collation")))?,
+                // The rules for Canada's French are the root's with this option.
+                ("kb", "true") if matches!(tag.as_str(), "und" | "en" | "fr") => tag = "fr-ca".to_owned(),
+                _ => set_option(&mut options, key, value).ok_or_else(|| match key.as_str() {
+                    "ks" | "ka" | "kc" | "kf" | "kn" | "kv" => self.invalid(),
+                    _ => not_yet(&format!("the option {key}-{value} of a collation")),
+                })?,
             }
         }
         let locale = Locale::try_from_str(&tag).map_err(|_| self.invalid())?;

@@ -54,6 +54,11 @@ pub enum DatabaseStatement {
         /// The new CONNECTION LIMIT, if given. −1 means no limit.
         connection_limit: Option<i32>,
     },
+    /// An ALTER DATABASE … REFRESH COLLATION VERSION statement.
+    RefreshVersion {
+        /// The database's name.
+        name: String,
+    },
     /// COMMENT ON DATABASE.
     Comment {
         /// The database to comment on.
@@ -95,6 +100,9 @@ impl DatabaseStatement {
                         connection_limit: connection_limit(&alter.options)?,
                     },
                 }
+            }
+            Node::AlterDatabaseRefreshCollStmt(alter) => {
+                DatabaseStatement::RefreshVersion { name: text(&alter.dbname) }
             }
             Node::CommentStmt(comment) if comment.objtype == ObjectType::OBJECT_DATABASE => {
                 DatabaseStatement::Comment { name: word(&comment.object), text: text(&comment.comment) }

@@ -118,7 +118,6 @@ pub(super) fn of_definition(node: &Node) -> Result<Option<&'static str>> {
         Node::CommentStmt(_) => return Ok(Some("COMMENT")),
         Node::AlterObjectDependsStmt(_) => Some("ALTER … DEPENDS ON EXTENSION"),
         Node::AlterTableMoveAllStmt(_) => Some("ALTER … ALL IN TABLESPACE"),
-        Node::AlterDatabaseRefreshCollStmt(_) => Some("ALTER DATABASE … REFRESH COLLATION VERSION"),
         Node::ImportForeignSchemaStmt(_) => Some("IMPORT FOREIGN SCHEMA"),
         Node::SecLabelStmt(_) => Some("SECURITY LABEL"),
         Node::LoadStmt(_) => Some("LOAD"),

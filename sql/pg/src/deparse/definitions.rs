@@ -124,8 +124,11 @@ impl AnalyzerCatalog {
                 Some(rule) => RuleDeparser { names: self, rule, facts: &facts, pretty }.definition().map(Some),
                 None => self.shown_with(what, (oid, pretty), &facts),
             };
-        let parentheses =
-            if what == DefinitionFunction::PartitionKey { Parentheses::ExceptKeys } else { Parentheses::All };
+        let parentheses = if what == DefinitionFunction::PartitionKey {
+            Parentheses::ExceptKeys
+        } else {
+            Parentheses::of_format(pretty)
+        };
         Ok(text?.map(|text| self.with_collate_clauses(&text, parentheses, schemas)))
     }
 
@@ -227,7 +230,9 @@ impl AnalyzerCatalog {
         let shown = |pretty: bool| {
             let arguments = [Value::Text(stored.clone()), Value::Oid(table), Value::Bool(pretty)];
             match names.inquire(PG_GET_EXPR, &arguments, schemas)? {
-                Value::Text(text) => Ok(self.with_collate_clauses(&tidied(&text), Parentheses::All, schemas)),
+                Value::Text(text) => {
+                    Ok(self.with_collate_clauses(&tidied(&text), Parentheses::of_format(pretty), schemas))
+                }
                 _ => Err(Error::internal("an expression without a text")),
             }
         };
@@ -378,7 +383,7 @@ impl AnalyzerCatalog {
         match kernel(&call, if pretty { &arguments } else { &arguments[..1] })? {
             Value::Text(text) if what == DefinitionFunction::View => {
                 let plain = self.query_of_view(oid, (self, facts))?.unwrap_or_default();
-                let text = self.with_collate_clauses(&text, Parentheses::All, &facts.schemas);
+                let text = self.with_collate_clauses(&text, Parentheses::of_format(pretty), &facts.schemas);
                 Ok(Some(with_tables(&format!("{plain};"), &text)))
             }
             Value::Text(text) => Ok(Some(tidied(&text))),

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use rupg_analyze::figure_colname;
 use rupg_common::Result;
-use rupg_sql::nodes::{A_Expr_Kind, IndexElem, Node, PartitionElem, ResTarget};
+use rupg_sql::nodes::{A_Expr, A_Expr_Kind, IndexElem, Node, PartitionElem, ResTarget};
 
 use crate::parse::{
     in_lists::children,
@@ -146,6 +146,8 @@ struct Marking<'a> {
     edits: Edits,
     /// The clauses that were removed from the keys of an index or of ON CONFLICT.
     keys: Vec<KeyCollation>,
+    /// The statement is never deparsed, so a clause may move to another operand.
+    is_query: bool,
 }
 
 /// The COLLATE clause of a key of a unique index or of ON CONFLICT. It is not part of the key's expression.
@@ -164,6 +166,7 @@ impl Marking<'_> {
     fn node(&mut self, node: &mut Node) {
         match node {
             Node::CollateClause(clause) => _ = self.clause(clause.location, clause.arg.as_ref()),
+            Node::A_Expr(comparison) if self.is_query && self.move_to_column(comparison).is_some() => return,
             Node::ResTarget(target) => _ = self.keep_name(target),
             Node::InsertStmt(insert) => {
                 let table =
@@ -194,12 +197,38 @@ impl Marking<'_> {
 
     /// Puts a marker around the tokens from `first` up to the keyword COLLATE.
     fn mark(&mut self, first: usize, keyword: usize) {
-        let name = name_at(&self.tokens, keyword + 1);
-        let quoted =
-            Vec::from_iter(parts_of(&self.tokens, name.clone()).iter().map(|part| super::parsed::quoted(part)));
-        let literal = quoted.join(".").replace('\'', "''");
+        let (name, closing) = (name_at(&self.tokens, keyword + 1), self.closing(keyword));
         *self.openings.entry(self.tokens.span(first..first + 1).start).or_default() += 1;
-        self.edits.replace(self.tokens.span(keyword..name.end), format!(",'{literal}')"));
+        self.edits.replace(self.tokens.span(keyword..name.end), closing);
+    }
+
+    /// Returns the end of the marker for the clause that begins at token `keyword`.
+    fn closing(&self, keyword: usize) -> String {
+        let parts = parts_of(&self.tokens, name_at(&self.tokens, keyword + 1));
+        let name = Vec::from_iter(parts.iter().map(|part| super::parsed::quoted(part))).join(".");
+        format!(",'{}')", name.replace('\'', "''"))
+    }
+
+    /// In `column = 'literal' COLLATE name`, puts the marker around the column. A marker would turn the literal or
+    /// parameter into `text`, whereas it must get the type of the column, such as `citext`.
+    fn move_to_column(&mut self, comparison: &A_Expr) -> Option<()> {
+        let (Some(Node::ColumnRef(column)), Some(Node::CollateClause(clause))) = (&comparison.lexpr, &comparison.rexpr)
+        else {
+            return None;
+        };
+        let [first, operator, keyword] =
+            [column.location, comparison.location, clause.location].map(|at| self.tokens.at(at));
+        let (first, operator, keyword) = (first?, operator?, keyword?);
+        let is_untyped = matches!(clause.arg, Some(Node::A_Const(_) | Node::ParamRef(_))) && keyword == operator + 2;
+        let is_bare = name_at(&self.tokens, first).end == operator;
+        if !(is_untyped && is_bare && self.tokens.is(operator, &["=", "<>", "!=", "<", "<=", ">", ">="])) {
+            return None;
+        }
+        let (name, closing) = (name_at(&self.tokens, keyword + 1), self.closing(keyword));
+        *self.openings.entry(self.tokens.span(first..first + 1).start).or_default() += 1;
+        self.edits.append(&self.tokens, operator - 1, closing);
+        self.edits.replace(self.tokens.span(keyword..name.end), " ".to_owned());
+        Some(())
     }
 
     /// Adds an alias to an output column that would otherwise be named after the marker.
@@ -257,7 +286,8 @@ impl Marking<'_> {
 }
 
 fn marking(text: &str) -> Marking<'_> {
-    Marking { tokens: Tokens::new(text), openings: BTreeMap::new(), edits: Edits::default(), keys: Vec::new() }
+    let (openings, edits, keys) = Default::default();
+    Marking { tokens: Tokens::new(text), openings, edits, keys, is_query: false }
 }
 
 /// Returns the name of the column that an index key consists of, apart from a COLLATE clause.
@@ -278,7 +308,8 @@ pub(crate) fn conflict_collations(text: &str, statement: &Node) -> Vec<KeyCollat
 
 /// Returns the edits that turn the COLLATE clauses into markers, for a statement that was parsed from `text`.
 pub(crate) fn edits(text: &str, statement: &mut Node) -> Edits {
-    let mut marking = marking(text);
+    let is_query = matches!(statement, Node::SelectStmt(_) | Node::UpdateStmt(_) | Node::DeleteStmt(_));
+    let mut marking = Marking { is_query, ..marking(text) };
     marking.node(statement);
     marking.finish()
 }
@@ -295,6 +326,31 @@ pub(crate) fn marked(text: &str) -> Option<String> {
     let mut marking = marking(if statements.is_empty() { "" } else { text });
     statements.iter_mut().for_each(|statement| marking.node(statement));
     marking.finish().apply(text)
+}
+
+/// Like [`marked`], for a statement that only wraps a stored expression or key. Its output column gets no alias.
+pub(crate) fn marked_expression(text: &str) -> Option<String> {
+    let Node::RawStmt(raw) = statements(text).pop()? else { return None };
+    let mut node = match raw.stmt? {
+        Node::SelectStmt(mut select) => match select.targetList.pop()?? {
+            Node::ResTarget(target) => target.val?,
+            other => other,
+        },
+        other => other,
+    };
+    let mut marking = marking(text);
+    marking.node(&mut node);
+    marking.finish().apply(text)
+}
+
+/// Returns true if a function in FROM has a column definition list with a COLLATE clause.
+pub(crate) fn has_collated_column_list(statement: &Node) -> bool {
+    let is_collated = |column: &Node| matches!(column, Node::ColumnDef(column) if column.collClause.is_some());
+    let mut found = false;
+    super::walk::each_node(&mut statement.clone(), &mut |node| {
+        found |= matches!(node, Node::RangeFunction(call) if call.coldeflist.iter().flatten().any(is_collated));
+    });
+    found
 }
 
 /// Returns a CREATE INDEX statement without the collations of its keys, so that ON CONFLICT can infer the index from
@@ -328,8 +384,17 @@ pub(crate) enum Parentheses {
     All,
     /// All but the keys of a CREATE INDEX statement.
     ExceptKeys,
+    /// Those next to an operator, as PostgreSQL shows an expression in its pretty format.
+    Operands,
     /// None, for a text that had the clauses in the same places.
     None,
+}
+
+impl Parentheses {
+    /// Returns what PostgreSQL does for an expression in its pretty or its plain format.
+    pub(crate) fn of_format(is_pretty: bool) -> Self {
+        if is_pretty { Parentheses::Operands } else { Parentheses::All }
+    }
 }
 
 /// Turns the markers of a text into COLLATE clauses. `shown` maps the name in a marker to the name to write.
@@ -361,7 +426,18 @@ fn last_clause(text: &str, parentheses: Parentheses, shown: &dyn Fn(&str) -> Str
         true => format!("{operand} COLLATE {collation}"),
         false => format!("({operand}) COLLATE {collation}"),
     };
-    let is_bare = parentheses == Parentheses::None || is_key;
+    // The deparser puts parentheses around a call in ORDER BY and GROUP BY.
+    let (before, after) = (first.wrapping_sub(1), close + 1);
+    let is_enclosed = tokens.is(before, &["("])
+        && tokens.is(before.wrapping_sub(1), &["by"])
+        && tokens.is(after, &[")"])
+        && !tokens.is(after + 1, &["::", ".", "["]);
+    let is_operator = |at: usize| tokens.word(at).starts_with(|sign: char| "+-*/<>=~!@#%^&|`?:".contains(sign));
+    let is_operand = is_operator(before) || is_operator(after) || tokens.is(after, &["is"]);
+    let is_bare = is_key
+        || is_enclosed
+        || parentheses == Parentheses::None
+        || (parentheses == Parentheses::Operands && !is_operand);
     let range = tokens.span(first..close + 1);
     let space = if text[range.end..].starts_with(char::is_alphanumeric) { " " } else { "" };
     Some((range, if is_bare { clause + space } else { format!("({clause})") }))

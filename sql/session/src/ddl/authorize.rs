@@ -123,6 +123,7 @@ pub fn database(catalog: &CatalogSnapshot, statement: &DatabaseStatement) -> Sql
         DatabaseStatement::Rename { name, .. } => (Some(name), Some("rename")),
         DatabaseStatement::Drop { name, .. }
         | DatabaseStatement::Alter { name, .. }
+        | DatabaseStatement::RefreshVersion { name }
         | DatabaseStatement::Comment { name, .. } => (Some(name), None),
     };
     if let Some(database) = name.and_then(|name| catalog.database(name).ok()) {

@@ -71,7 +71,8 @@ pub fn check_same(
         .with_detail(format!("\"{one}\" versus \"{other}\"")))
 }
 
-fn name_of(catalog: &CatalogSnapshot, oid: u32) -> RelationName {
+/// Returns the qualified name of the collation with this oid.
+pub fn name_of(catalog: &CatalogSnapshot, oid: u32) -> RelationName {
     let known = predefined().iter().find(|own| own.oid == oid).map_or("default", |own| &own.name);
     match object_of(oid).and_then(|id| catalog.object(id)) {
         Some(object) => RelationName::qualified(&object.schema, &object.name),
@@ -116,11 +117,21 @@ pub fn of_result(
     Ok(clauses)
 }
 
-/// Fails with 0A000 if a table's indexes or partitions would not follow the collations of their columns.
+/// Fails with 0A000 if a table's indexes or partitions would not follow the collations of their columns, and
+/// with 42P22 for an index key with conflicting collations.
 pub fn check(catalog: &CatalogSnapshot, table: &TableDescriptor) -> SqlResult<()> {
     let may_order = catalog.default_collation().collator.is_some() || table.uses_collations();
     if may_order && table.family.partitioned_by.is_some() {
         analyzer_catalog::of_table(table, catalog)?.bound_collators(table.id)?;
+    }
+    if table.columns.iter().filter(|column| table.declared_collation(column).is_some()).count() > 1 {
+        for key in table.expression_indexes.iter().flat_map(|index| &index.keys) {
+            if Expression::computed(&key.expr, table).is_ok_and(|key| key.has_collation_conflict()) {
+                let message = "could not determine which collation to use for index expression";
+                return Err(SqlError::new(SqlState("42P22"), message)
+                    .with_hint("Use the COLLATE clause to set the collation explicitly."));
+            }
+        }
     }
     // Only user-defined collations can be nondeterministic.
     if catalog.of_kind(ObjectKind::Collation).next().is_none() {
@@ -175,7 +186,8 @@ impl Collations {
                     continue;
                 }
                 check_class(clauses.class.as_ref().map(|class| class.name.as_str()))?;
-                if !matches!(index.entries, IndexEntryKind::None | IndexEntryKind::Values | IndexEntryKind::ClassTerms) {
+                if !matches!(index.entries, IndexEntryKind::None | IndexEntryKind::Values | IndexEntryKind::ClassTerms)
+                {
                     return Err(SqlError::unsupported("such an index on a key with a nondeterministic collation"));
                 }
                 index.unique.then(|| check_unique(key.gives())).transpose()?;

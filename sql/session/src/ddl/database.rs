@@ -92,6 +92,11 @@ pub async fn run(
             }
             Err(error) => Err(error),
         },
+        // There is nothing to refresh, because each index records the version of its keys.
+        DatabaseStatement::RefreshVersion { name } => {
+            let notice = SqlError::notice(Severity::Notice, SqlState::SUCCESS, "version has not changed");
+            pending.catalog.database(name).map(|_| vec![notice])
+        }
         DatabaseStatement::Comment { name, text } => {
             comment(pending, pending.catalog.database(name)?.id, text);
             Ok(Vec::new())

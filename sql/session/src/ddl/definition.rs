@@ -58,9 +58,14 @@ pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &LikeClause, new: &Relation
     let Some(view) = catalog.view(schema, name) else {
         return of_table(catalog, catalog.resolve(schema, name)?, like, new);
     };
-    let columns =
-        user_objects::views(catalog)?.into_iter().find(|known| known.object.id == view.id).map(|known| known.columns);
-    Ok(Definitions { columns: columns.iter().flatten().map(name_and_type).collect(), ..Definitions::default() })
+    let Some(view) = user_objects::views(catalog)?.into_iter().find(|known| known.object.id == view.id) else {
+        return Ok(Definitions::default());
+    };
+    let column = |(at, column): (usize, &ColumnDescriptor)| ColumnDefinition {
+        collation: view.collations.get(at).copied().flatten().map(|oid| collation::name_of(catalog, oid)),
+        ..name_and_type(column)
+    };
+    Ok(Definitions { columns: view.columns.iter().enumerate().map(column).collect(), ..Definitions::default() })
 }
 
 /// Returns the attributes of the composite type that `name` resolves to, if it does. Fails with 42501 without USAGE.
@@ -167,7 +172,8 @@ pub fn column(
     column: &ColumnDescriptor,
     like: &LikeClause,
 ) -> SqlResult<ColumnDefinition> {
-    let annotation = |topic, is_included: bool| table.annotation(topic, column.id).filter(|_| is_included).map(str::to_owned);
+    let annotation =
+        |topic, is_included: bool| table.annotation(topic, column.id).filter(|_| is_included).map(str::to_owned);
     Ok(ColumnDefinition {
         collation: collation::of_column(catalog, table, column),
         storage: annotation(AnnotationKind::Storage, like.storage),

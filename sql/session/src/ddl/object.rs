@@ -88,7 +88,7 @@ pub async fn define(
         return Err(SqlError::unsupported("a permanent object that belongs to a temporary table"));
     }
     authorize::definition(&pending.catalog, &defined, (id, &names))?;
-    defined.changed.iter().chain([&id]).try_for_each(|view| names.check_view_collations(*view, facts))?;
+    defined.changed.iter().chain([&id]).try_for_each(|view| names.check_view_collations(*view, &before, facts))?;
     if let Some((schema, name)) = renamed_schema(&pending.catalog, &defined, &names) {
         return super::schema::rename(pending, &schema, &name).map(|()| Vec::new());
     }

@@ -330,7 +330,7 @@ fn insert_values(insert: &Insert, catalog: &CatalogSnapshot, params: StatementIn
         return Err(CompileError::Unknown);
     }
     let table = insert_table(insert, catalog)?;
-    if table.family.partitioned_by.is_some() {
+    if table.family.partitioned_by.is_some() || table.has_opaque_unique_keys() {
         return Err(CompileError::Unknown);
     }
     let columns = insert_columns(&table, &insert.columns)?;
@@ -455,7 +455,9 @@ fn update_rows(update: &Update, catalog: &CatalogSnapshot, params: StatementInpu
     for (at, expr) in assignment_targets(update, &table)? {
         let column = &table.columns[at];
         identity::check_assigned(&table, at, expr)?;
-        if is_default(expr) && column.sequence.is_some() {
+        if (is_default(expr) && column.sequence.is_some())
+            || (column.collator.is_some() && table.has_opaque_unique_keys())
+        {
             return Err(CompileError::Unknown);
         }
         let scalar = if is_default(expr) {

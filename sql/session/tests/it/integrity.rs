@@ -209,3 +209,29 @@ async fn rebuilds_and_checks_run_beside_a_writer() {
     assert!(futures::join!(write, rebuild).0 > 3);
     assert!(database.invalid_indexes().await.is_empty());
 }
+
+#[tokio::test]
+async fn reindex_rewrites_a_table_whose_keys_have_another_collator_version() {
+    let schema = r#"CREATE TABLE t (k text COLLATE "en-x-icu" PRIMARY KEY, v text COLLATE "sv-x-icu" UNIQUE);
+        CREATE INDEX lowered ON t (lower(k)); INSERT INTO t VALUES ('B', 'ä'), ('a', 'z')"#;
+    for statement in ["REINDEX TABLE t", "REINDEX INDEX CONCURRENTLY lowered", "REINDEX SCHEMA public"] {
+        let mut database = Database::with(schema).await;
+        let txn = database.local.client.begin().await.expect("a transaction");
+        let catalog = store::load(&txn).await.expect("the catalog");
+        let mut table = TableDescriptor::clone(catalog.table("public", "t").expect("the table"));
+        let kind = session::catalog::annotation::AnnotationKind::CollatorVersion;
+        table.annotate(kind, table.indexes[0].id, Some("icu4x-1.0.0".into()));
+        table.version += 1;
+        let changes = CatalogChanges { put: vec![table.into()], ..Default::default() };
+        store::write((&database.local.client, &txn), 0, &catalog, &changes, None).await.expect("the change fits");
+        store::commit(&txn).await.expect("the change is committed");
+        database.run("BEGIN; LOCK t; COMMIT").await;
+        for refused in ["SELECT k FROM t WHERE v = 'z'", "INSERT INTO t VALUES ('c')", "SELECT count(*) FROM t"] {
+            let error = rows(&mut database.session, refused).await.expect_err(refused);
+            assert_eq!(error.sqlstate, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
+        }
+        database.run(statement).await;
+        assert_eq!(database.run("SELECT k FROM t WHERE v > 'y' ORDER BY v").await, ["a", "B"]);
+        assert!(database.faults("t").await.is_empty());
+    }
+}

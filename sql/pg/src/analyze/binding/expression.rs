@@ -171,7 +171,7 @@ impl AnalyzerCatalog {
     ) -> Result<Rewrite> {
         let (names, facts) = (self.with_aliases(text)?, facts.clone().with_markers(text));
         let pinned = format!("{}{}", kind.prefix(), names.with_pinned_collations(text, &facts.schemas, new)?);
-        let marked = collate::marked(&pinned).unwrap_or(pinned);
+        let marked = collate::marked_expression(&pinned).unwrap_or(pinned);
         let ((statement, mut expressions), catalog) = (kind.parse(&marked[kind.prefix().len()..])?, names.catalog());
         let sites = NameLocations::of(&expressions);
         let table = id.and_then(|id| catalog.relation(oid_of(id)));

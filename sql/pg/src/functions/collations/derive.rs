@@ -39,6 +39,8 @@ pub(crate) struct Derived {
     inner: Option<Option<Collator>>,
     /// The position in the text of the column or the clause that decided `strength`.
     at: Option<usize>,
+    /// The type modifier of the operand of a COLLATE clause. The analyser has lost it, because it saw a call.
+    type_mod: Option<i32>,
 }
 
 impl Derived {
@@ -184,7 +186,8 @@ impl<'a> Derivation<'a> {
             (Implicit(a), Implicit(_)) if a.oid == DEFAULT => other,
             (Implicit(a), Implicit(b)) => Derived { strength: Conflict(a, b), ..other },
         };
-        Ok(Derived { inner: one.inner.or(other.inner), ..decisive })
+        let type_mod = one.type_mod.filter(|_| one.type_mod == other.type_mod);
+        Ok(Derived { inner: one.inner.or(other.inner), type_mod, ..decisive })
     }
 
     fn merge_all(&self, all: &[Derived]) -> Result<Derived> {
@@ -382,6 +385,7 @@ impl<'a> Derivation<'a> {
             ExprKind::Func(call) if call.oid == OWN_FUNCTIONS + runtime::MARKER => return self.marker(expr),
             ExprKind::Var(var) => {
                 let own = self.variable(*var).unwrap_or_else(|| self.of_type(of));
+                expr.typmod = own.type_mod.unwrap_or(expr.typmod);
                 return Ok(Derived { at: expr.location.filter(|_| !own.is_conflict()), ..own });
             }
             ExprKind::CaseTest | ExprKind::DomainValue => self.placeholder,
@@ -421,7 +425,7 @@ impl<'a> Derivation<'a> {
             Some(_) if is_key && merging(inputs.collator()).is_some() => {
                 return Err(not_yet("citext with a nondeterministic collation"));
             }
-            Some(_) if !matches!(inputs.strength, Strength::None) => Derived { inner: None, ..inputs },
+            Some(_) if !matches!(inputs.strength, Strength::None) => Derived { inner: None, type_mod: None, ..inputs },
             // The sort key of a type of an extension, such as `vector`, is a text in byte order.
             Some(_) if is_key => Derived::implicit(Some(Collation::BYTEWISE)),
             Some(_) => own,
@@ -486,7 +490,7 @@ impl<'a> Derivation<'a> {
             }
         };
         *expr = operand;
-        Ok(Derived { strength, inner: None, at })
+        Ok(Derived { strength, inner: None, at, type_mod: Some(expr.typmod).filter(|own| *own >= 0) })
     }
 
     /// Lowers a call or another operation. Returns the common collation of its inputs.

@@ -250,6 +250,9 @@ impl Lowering<'_> {
             name @ ("array_remove" | "array_replace") if merging(self.collator("string comparison")?).is_some() => {
                 return Err(not_yet(&format!("{name} under a nondeterministic collation")));
             }
+            name if name.starts_with("hash") && merging(self.inputs.collator()).is_some() => {
+                return Err(not_yet(&format!("{name} under a nondeterministic collation")));
+            }
             name @ ("lower" | "upper" | "initcap") => _ = self.collator(&format!("{name}() function"))?,
             _ => {}
         }

@@ -26,6 +26,8 @@ pub(super) const REFUSAL: u32 = KEY_FUNCTION + 7;
 pub(super) const CONFLICT: u32 = KEY_FUNCTION + 8;
 
 type Body = fn(&Call<'_>, &[Value]) -> Result<Value>;
+/// Computes a function from its two arguments and its result type. Returns `None` if the [`Body`] must do it.
+type FastBody = fn(&Value, &Value, u32) -> Option<Value>;
 
 /// The oid, the name that EXPLAIN shows, and the implementation of each function.
 const FUNCTIONS: [(u32, &str, Body); 9] = [
@@ -46,7 +48,7 @@ pub(crate) fn body(function: u32) -> Option<Body> {
 }
 
 /// Returns a faster implementation of a function that runs for each row, if its first argument has the type `of`.
-pub(crate) fn fast_path(function: u32, of: u32) -> Option<fn(&Value, &Value, u32) -> Option<Value>> {
+pub(crate) fn fast_path(function: u32, of: u32) -> Option<FastBody> {
     match (function.checked_sub(OWN_FUNCTIONS)?, of) {
         (KEY_FUNCTION, oid::TEXT | oid::VARCHAR) => {
             Some(|text, id, _| Some(Value::Bytea(Collator::of_argument(id)?.key(text.as_str()?))))

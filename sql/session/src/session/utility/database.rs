@@ -29,7 +29,9 @@ impl UtilityStatement for DatabaseStatement {
             let tag = match self {
                 DatabaseStatement::Create { .. } => "CREATE DATABASE",
                 DatabaseStatement::Drop { .. } => "DROP DATABASE",
-                DatabaseStatement::Rename { .. } | DatabaseStatement::Alter { .. } => "ALTER DATABASE",
+                DatabaseStatement::Rename { .. }
+                | DatabaseStatement::Alter { .. }
+                | DatabaseStatement::RefreshVersion { .. } => "ALTER DATABASE",
                 DatabaseStatement::Comment { .. } => "COMMENT",
             };
             if !single && matches!(self, DatabaseStatement::Create { .. } | DatabaseStatement::Drop { .. }) {
@@ -47,7 +49,9 @@ impl UtilityStatement for DatabaseStatement {
                 }
                 DatabaseStatement::Drop { name, force, .. } => session.leave_database(name, *force).await?,
                 DatabaseStatement::Rename { name, .. } => session.leave_database(name, false).await?,
-                DatabaseStatement::Alter { .. } | DatabaseStatement::Comment { .. } => {}
+                DatabaseStatement::Alter { .. }
+                | DatabaseStatement::RefreshVersion { .. }
+                | DatabaseStatement::Comment { .. } => {}
             }
             session.schema_change(SchemaStatement::Database(self), single).await?;
             Ok(RunningStatement::done(tag))

@@ -9,6 +9,9 @@ const LARGE_ROWS: u32 = 1_100;
 /// Adds one object to the schema.
 type ObjectGenerator = fn(&mut Generator);
 
+/// The clause of a collated column or index key. There is only one, so that two columns never conflict.
+const COLLATE: &str = " COLLATE \"en-x-icu\"";
+
 impl Generator {
     pub(super) fn schema(&mut self) {
         if self.has(Feature::Namesakes) {
@@ -69,7 +72,9 @@ impl Generator {
         let type_name = if is_domain { sql!("amount").or("int") } else { self.column_type(column).into() };
         let default = self
             .maybe(if ["id", "u"].contains(&column) { 0 } else { 40 }, || sql!(" DEFAULT {}", self.constant(column)));
-        sql!("{} {}{}{}", column, type_name, default, self.maybe(if column == "n" { 8 } else { 0 }, || " NOT NULL"))
+        let collation = self.maybe(if column == "s" { 25 } else { 0 }, || COLLATE);
+        let not_null = self.maybe(if column == "n" { 8 } else { 0 }, || " NOT NULL");
+        sql!("{} {}{}{}{}", column, type_name, collation, default, not_null)
     }
 
     /// Generates a CHECK constraint that the initial rows satisfy. A constraint that tests `current_user` always
@@ -199,7 +204,7 @@ impl Generator {
             choose!(self;
                 4 => sql!("{}{}", self.pick(&["n", "ref", "s", "u"]), self.maybe(20, || " DESC")),
                 2 => sql!("({})", self.integer("")),
-                1 => sql!("({})", self.text("")),
+                1 => sql!("({}){}", self.text(""), self.maybe(30, || COLLATE)),
             )
         };
         let (unique, keys) = choose!(self;
