@@ -518,7 +518,7 @@ pub(crate) fn call(
             })
         }
         Some(Implementation::MatchArray) => match_array(call, arguments, cases)?,
-        Some(Implementation::TextSearch) => super::filtering_dictionaries::call(oid, call, arguments)?,
+        Some(Implementation::TextSearch) => super::text_search::call(oid, call, arguments)?,
         Some(Implementation::TextTokens) => return text_search::tokens(oid, call, arguments),
         Some(Implementation::Regex) => return unchanged(),
         Some(Implementation::Set(run)) => return run(arguments),
