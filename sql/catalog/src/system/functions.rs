@@ -80,6 +80,13 @@ const FUNCTIONS: &[(&str, Body)] = &[
         let database = names.0.databases().find(|own| Some(oids::database(own.id)) == number(&a[0]));
         Ok(database.map_or(Datum::Null, |own| super::pg_collation::database_version(&names.0, own.id)))
     }),
+    ("pg_index_column_has_property", |names, a| {
+        let index = names.any_index(&a[0]);
+        Ok(index.and_then(|index| index.column_property(a[1].as_i64()?, text(&a[2]))).map_or(Datum::Null, Datum::Bool))
+    }),
+    ("pg_index_has_property", |names, a| {
+        Ok(names.any_index(&a[0]).and_then(|index| index.property(text(&a[1]))).map_or(Datum::Null, Datum::Bool))
+    }),
     ("pg_collation_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("pg_column_is_updatable", |names, a| match names.table_of(&a[0]) {
         Some(table) => Ok(Datum::Bool(table.family.materialized.is_none() && a[1].as_i64() > Some(0))),
@@ -247,7 +254,8 @@ pub fn shown(snapshot: &CatalogSnapshot, what: DefinitionFunction, arguments: &[
         |object| analyzer_catalog::about(object.id, snapshot),
     )?;
     let schemas: Vec<String> = snapshot.searched().schemas().map(ToOwned::to_owned).collect();
-    let pretty = matches!(arguments.get(1), Some(Datum::Bool(true)));
+    // `pg_get_viewdef(view, wrap_column)` implies the pretty form.
+    let pretty = matches!(arguments.get(1), Some(Datum::Bool(true) | Datum::Int4(_)));
     match (names.shown(what, oid, (&schemas, pretty)).map_err(SqlError::from), object) {
         (Err(_), Some(object)) if let Some(text) = stored_text(what, object) => {
             Ok(Datum::text(snapshot.without_aliases(&text)))
@@ -331,6 +339,11 @@ impl FunctionCatalog {
 
     fn table_of(&self, datum: &Datum) -> Option<&Arc<TableDescriptor>> {
         self.0.by_id(id_of(datum)?)
+    }
+
+    /// Returns the index of any kind whose oid is in `datum`.
+    fn any_index(&self, datum: &Datum) -> Option<indexes::Index<'_>> {
+        indexes::of(self.holder(datum)?).find(|index| Some(index.oid) == number(datum))
     }
 
     /// Returns the table whose oid is in `datum`. For the oid of an index or constraint, returns the table that has it.

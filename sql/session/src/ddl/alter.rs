@@ -99,6 +99,7 @@ impl AlterScope<'_> {
             }
             A::Inherit(parent) => partition::inherit(place, pending, table, catalog.relation(parent)?).await?,
             A::NoInherit(parent) => partition::disinherit(pending, table, catalog.relation(parent)?)?,
+            A::OfType(of) => super::typed_table::set_type(pending, table, of.as_ref())?,
             A::SwitchTriggers(which, verb) => action::switch_triggers(pending, table, (which, verb), only)?,
             A::Hint(said) => {
                 let mut new = foreign_key::next(table);
@@ -288,6 +289,10 @@ impl AlterScope<'_> {
                 if column.identity.is_some() {
                     return Err(is_identity(table, name));
                 }
+                if hint::is_in_replica_identity(table, name) {
+                    let message = format!("column \"{name}\" is in index used as replica identity");
+                    return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
+                }
                 column.nullable = true;
             }
             ColumnAction::DropDefault => {
@@ -374,11 +379,13 @@ impl AlterScope<'_> {
             None if error.sqlstate == SqlState::DATATYPE_MISMATCH => cannot_cast("column", &table.columns[at], to),
             _ => error,
         })?;
+        // A default that no built-in cast converts may still have a user-defined one.
         if let Some(text) = &new.columns[at].default
             && new.columns[at].sequence.is_none()
+            && crate::scalar::default::compile(text, &new.columns[at], &table.family.callable).is_err()
         {
-            let compiled = crate::scalar::default::compile(text, &new.columns[at], &table.family.callable);
-            compiled.map_err(|_| cannot_cast("default for column", &table.columns[at], to))?;
+            let rebound = super::default::bind(pending, &mut new, at);
+            rebound.map_err(|_| cannot_cast("default for column", &table.columns[at], to))?;
         }
         compile_checks(&new)?;
         let mut sources: Vec<Source> = (0..table.columns.len()).map(Source::Column).collect();
