@@ -73,6 +73,13 @@ const FUNCTIONS: &[(&str, Body)] = &[
     }),
     ("col_description", |names, a| names.comment(&a[0], a[1].as_i64().unwrap_or(0), None)),
     ("obj_description", |names, a| names.comment(&a[0], 0, a.get(1))),
+    ("pg_collation_actual_version", |names, a| {
+        super::pg_collation::actual_version(&names.0, number(&a[0]).unwrap_or(0))
+    }),
+    ("pg_database_collation_actual_version", |names, a| {
+        let database = names.0.databases().find(|own| Some(oids::database(own.id)) == number(&a[0]));
+        Ok(database.map_or(Datum::Null, |own| super::pg_collation::database_version(&names.0, own.id)))
+    }),
     ("pg_index_column_has_property", |names, a| {
         let index = names.any_index(&a[0]);
         Ok(index.and_then(|index| index.column_property(a[1].as_i64()?, text(&a[2]))).map_or(Datum::Null, Datum::Bool))
