@@ -101,7 +101,6 @@ pub(super) const EXTENSION: Extension = Extension {
         ("ivfflat.max_probes", "32768"),
         ("ivfflat.probes", "1"),
     ],
-    ..Extension::EMPTY
 };
 
 /// The maximum number of dimensions of a vector, as in pgvector.
@@ -122,6 +121,17 @@ fn bad_data(message: impl Into<String>) -> Error {
 
 fn out_of_range(message: impl Into<String>) -> Error {
     Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message.into())
+}
+
+/// Appends the text of a `real`. Where PostgreSQL writes no exponent, the crate `ryu` gives the same text, and is
+/// several times as fast as rupg. That matters because vectors are held as text.
+fn push_element(element: f32, out: &mut Vec<u8>) {
+    if !(1e-4..1e6).contains(&element.abs()) {
+        return rupg_types::float4_out(element, 1, out);
+    }
+    let mut buffer = ryu::Buffer::new();
+    let text = buffer.format_finite(element);
+    out.extend_from_slice(text.strip_suffix(".0").unwrap_or(text).as_bytes());
 }
 
 fn fit(count: usize, wanted: i32) -> Result<()> {
@@ -212,7 +222,7 @@ impl Precision {
                 return Err(self.too_large(&String::from_utf8_lossy(&out)));
             }
             out.push(if out.is_empty() { b'[' } else { b',' });
-            rupg_types::float4_out(rounded, 1, &mut out);
+            push_element(rounded, &mut out);
         }
         out.push(b']');
         String::from_utf8(out).map_err(|_| Error::internal("a number is not ASCII"))
@@ -370,4 +380,21 @@ fn accumulate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     fit(new.len(), state.len() as i32 - 1)?;
     let terms = std::iter::once(1.0).chain(new);
     Ok(array(state.into_iter().zip(terms).map(|(sum, term)| Value::Float8(sum + f64::from(term)))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn elements_are_shown_like_reals() {
+        let spread = (5e-5_f32.to_bits()..2e6_f32.to_bits()).step_by(9973).map(f32::from_bits);
+        let ties = (0..4096).map(|step| 262_144.0 + step as f32 / 32.0);
+        for element in spread.chain(ties).chain([1e-4, 1e6, -1.0, 100_000.0, -0.0]) {
+            let (mut own, mut expected) = (Vec::new(), Vec::new());
+            push_element(element, &mut own);
+            rupg_types::float4_out(element, 1, &mut expected);
+            assert_eq!(own, expected, "{element}");
+        }
+    }
 }
