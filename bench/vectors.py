@@ -24,9 +24,10 @@ from tests.harness.servers import FlareDB, Postgres
 LIMIT = 0.7
 RECALL = 0.95
 NEIGHBOURS = 10
-QUERIES = 100
+QUERIES = 200
 ROUNDS = 3
 TOPICS = 200
+PACKAGES = ["--override-channels", "-c", "conda-forge", "postgresql=18.6", "pgvector=0.8.1"]
 BREADTHS = (10, 12, 15, 20, 25, 30, 40, 50, 60, 80, 100, 130, 160, 200, 260, 320, 400, 500, 650, 800, 1000)
 SEARCH = f"SELECT id FROM item ORDER BY embedding <=> %s::vector LIMIT {NEIGHBOURS}"
 
@@ -47,7 +48,7 @@ def embeddings(dimensions):
 def install_pgvector(folder):
     if not shutil.which("micromamba"):
         raise SystemExit("micromamba is missing: install it, or name a PostgreSQL with pgvector by --pgvector")
-    subprocess.run(["micromamba", "create", "--quiet", "-y", "-p", str(folder), "-c", "conda-forge", "postgresql", "pgvector"], check=True)
+    subprocess.run(["micromamba", "create", "--quiet", "-y", "-p", str(folder), *PACKAGES], check=True)
     return folder
 
 
@@ -115,11 +116,12 @@ def main():
         seconds = [build(session) for session in sessions]
         for session in sessions:
             session.prepare_threshold = 0
-        tuned = [tune(session, truths) for session in sessions]
-        rounds = [[rate(session, queries, options.seconds) for session in sessions] for _ in range(ROUNDS)]
-    rates = [statistics.median(own) for own in zip(*rounds)]
+        # Tune in each round: while FlareDB builds the graph of a region that was split, its searches there are exact.
+        rounds = [[(*tune(session, truths), rate(session, queries, options.seconds)) for session in sessions] for _ in range(ROUNDS)]
+    medians = [sorted(own, key=lambda measured: measured[2])[ROUNDS // 2] for own in zip(*rounds)]
+    rates = [queries_a_second for _, _, queries_a_second in medians]
     print(f"{'':<12}{'build, s':>10}{'ef_search':>11}{'recall':>8}{'queries/s':>11}")
-    for name, built, (breadth, recall), queries_a_second in zip(("FlareDB", "pgvector"), seconds, tuned, rates):
+    for name, built, (breadth, recall, queries_a_second) in zip(("FlareDB", "pgvector"), seconds, medians):
         print(f"{name:<12}{built:10.1f}{breadth:11}{recall:8.3f}{queries_a_second:11.0f}")
     speeds = seconds[1] / seconds[0], rates[0] / rates[1]
     print(f"speed of the build {speeds[0]:.2f}, of queries {speeds[1]:.2f}; the limit is {LIMIT}")

@@ -22,7 +22,7 @@ from tests.harness.servers import FlareDB, Postgres, SecuredFlareDB
 # The clients that read the password and the certificate from libpq's environment variables.
 WITH_TLS = ["asyncpg", "sqlalchemy", "sequelize", "typeorm", "knex", "drizzle", "prisma"]
 DUMPS = ["pg_dump", "pg_dump_newest"]
-CLIENTS = [*WITH_TLS, "sqlx", "diesel", "jdbc", "odbc", *DUMPS]
+CLIENTS = [*WITH_TLS, "sqlx", "diesel", "jdbc", "odbc", "pgvector", *DUMPS]
 # The time limit of a client, many times what any of them needs.
 CLIENT_SECONDS = 120
 
@@ -85,6 +85,8 @@ def run(name, server, servers, installed, options):
     """Runs a client, and prints and returns its status."""
     port = str(server.sql_port())
     try:
+        if name == "pgvector" and "vector" not in dump.psql(port, "postgres", "SELECT name FROM pg_available_extensions").split():
+            raise installs.Missing("the server has no pgvector")
         if name in DUMPS:
             program = "pg_dump" if name == "pg_dump" else str((options.newest_bin or installs.newest_postgres(installed)) / "pg_dump")
             name = dump.version(program)

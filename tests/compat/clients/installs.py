@@ -11,6 +11,7 @@ PYTHON = {
     "asyncpg": ["asyncpg==0.32.0"],
     "sqlalchemy": ["psycopg[binary]==3.3.10", "SQLAlchemy==2.1.10", "alembic==1.20.1"],
     "odbc": ["pyodbc==5.5.0"],
+    "pgvector": ["pgvector==0.3.6", "langchain-postgres==0.0.19", "Django==5.2.20", "asyncpg==0.32.0", "psycopg[binary]==3.3.10"],
 }
 # The engine version that this release of Prisma names in @prisma/engines.
 PRISMA_ENGINE = "@prisma/schema-engine-wasm@8.1.0-1.d1b3f377ca835d73fd50954a5e22128b9ebdd6b8"

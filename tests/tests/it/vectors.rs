@@ -1,71 +1,166 @@
-//! Vector indexes on real processes: their graphs through writes, leader transfers and restarts.
+//! Vector indexes on real processes: random writes and searches through splits, leader transfers, merges, a restart and
+//! a restore. The tests' PostgreSQL has no pgvector, so a model in memory gives the answers.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::ensure;
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
 use tests::{
-    cluster::{Cluster, Node, rows},
+    cluster::{Cluster, Node, output, rows},
     wait,
 };
 use tokio_postgres::Client;
 
 const LIMIT: Duration = Duration::from_secs(120);
+const ROWS: i64 = 1500;
+/// The rows lie on a line of this length, where a graph finds every neighbour.
+const LENGTH: i64 = 1_000_000;
+/// Less than the graphs of all rows take, and more than that of half of them, in bytes.
+const GRAPH_BYTES: f64 = 5e5;
 
-/// The row with the id `n` lies at `n` on a line, so its neighbours are known.
-const SETUP: &str = "CREATE EXTENSION vector; CREATE TABLE t (id int PRIMARY KEY, v vector(2))";
-const INDEX: &str = "CREATE INDEX near ON t USING hnsw (v vector_l2_ops)";
+/// The position of each row on the line, by its id.
+type Model = BTreeMap<i64, i64>;
 
-async fn nearest(client: &Client, to: f64) -> String {
-    let search = format!("SELECT id FROM t ORDER BY v <-> '[{to},0]' LIMIT 3");
-    rows(client, &format!("SELECT string_agg(id::text, ' ') FROM ({search}) AS found")).await
+/// Asserts that a search from `from` finds the nearest rows of the model, among those whose id `divisor` divides.
+async fn check(client: &Client, model: &Model, from: i64, divisor: i64) {
+    let search = format!("SELECT v <-> '[{from},0]' AS d FROM t WHERE id % {divisor} + 0 * random() = 0 ORDER BY d LIMIT 4");
+    let found = rows(client, &format!("SELECT string_agg(round(d)::text, ' ') FROM ({search}) AS found")).await;
+    let mut distances = Vec::from_iter(model.iter().filter(|(id, _)| *id % divisor == 0).map(|(_, at)| (at - from).abs()));
+    distances.sort_unstable();
+    assert_eq!(found, Vec::from_iter(distances.iter().take(4).map(i64::to_string)).join(" "), "{search}");
+}
+
+struct Workload {
+    random: ChaCha8Rng,
+    model: Model,
+    /// A session that keeps an old snapshot, with the rows that it sees.
+    old: Option<(Client, Model)>,
+}
+
+impl Workload {
+    /// Runs transactions that write one row. Searches at its old and its new position, before and after they end.
+    async fn run(&mut self, cluster: &Cluster) {
+        let (writer, reader) = (cluster.nodes()[0].connect().await.unwrap(), cluster.nodes()[1].connect().await.unwrap());
+        for step in 0..8 {
+            let (id, to) = (self.random.random_range(1..ROWS + ROWS / 3), self.random.random_range(0..LENGTH));
+            let mut own = self.model.clone();
+            let upsert = format!("INSERT INTO t VALUES ({id}, '[{to},0]') ON CONFLICT (id) DO UPDATE SET v = excluded.v");
+            let (write, from) = match step % 3 {
+                0 => (format!("DELETE FROM t WHERE id = {id}"), own.remove(&id)),
+                _ => (upsert, own.insert(id, to)),
+            };
+            let places = [from.unwrap_or(to), to];
+            rows(&writer, &format!("BEGIN; {write}")).await;
+            check(&writer, &own, places[step % 2], 1).await;
+            rows(&writer, if step % 4 == 3 { "ROLLBACK" } else { "COMMIT" }).await;
+            if step % 4 != 3 {
+                self.model = own;
+            }
+            for place in places {
+                check(&reader, &self.model, place, if step == 7 { 100 } else { 1 }).await;
+                if let Some((old, model)) = &self.old {
+                    check(old, model, place, 1).await;
+                }
+            }
+        }
+    }
 }
 
 async fn graph_bytes(node: &Node) -> anyhow::Result<f64> {
     Ok(crate::metrics::scrape(node).await?["flaredb_vector_graph_bytes"])
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn searches_follow_their_snapshots_on_every_leader_and_after_a_restart() {
-    let mut cluster = Cluster::start_ready(3).await;
-    let node = &cluster.nodes()[0];
-    let (client, old) = (node.connect().await.unwrap(), cluster.nodes()[1].connect().await.unwrap());
-    rows(&client, SETUP).await;
-    rows(&client, "INSERT INTO t SELECT n, ARRAY[n, 0] FROM generate_series(1, 2000) n").await;
-    rows(&client, INDEX).await;
-    rows(&old, "BEGIN ISOLATION LEVEL REPEATABLE READ").await;
-    assert_eq!(nearest(&old, 500.1).await, "500 501 499");
-    rows(&client, "DELETE FROM t WHERE id = 500; UPDATE t SET v = '[500,0]' WHERE id = 1900").await;
+fn regions(node: &Node) -> anyhow::Result<Vec<String>> {
+    let listed = node.ctl(&["region", "list", "--table", "t"])?;
+    Ok(listed.as_array().into_iter().flatten().map(|region| region["id"].to_string()).collect())
+}
 
-    wait::until("every store has led the index, and has its graph", LIMIT, || async {
-        assert_eq!(nearest(&client, 500.1).await, "1900 501 499");
-        assert_eq!(nearest(&old, 500.1).await, "500 501 499");
-        let (stores, regions) = (node.ctl(&["store", "list"])?, node.ctl(&["region", "list", "--table", "t"])?);
-        for other in cluster.nodes() {
-            if graph_bytes(other).await? < 5e5 {
-                let store = stores.as_array().into_iter().flatten().find(|store| store["address"] == *other.address());
-                let store = store.map(|store| store["id"].to_string()).unwrap_or_default();
-                for region in regions.as_array().into_iter().flatten() {
-                    node.ctl(&["region", "transfer-leader", &region["id"].to_string(), &store])?;
-                }
-                anyhow::bail!("store {store} has no graph");
+/// Splits the region that holds the index in the middle of its entries.
+async fn split(node: &Node) {
+    // An index follows its table's rows, which are no larger. So the second split falls into it.
+    for count in [2, 3] {
+        wait::until("the last region is split", LIMIT, || async move {
+            let known = regions(node)?;
+            if let Some(last) = known.last().filter(|_| known.len() < count) {
+                node.ctl(&["region", "split", last, "--at-half"])?;
             }
+            ensure!(known.len() >= count, "{known:?}");
+            Ok(())
+        })
+        .await;
+    }
+}
+
+/// Moves the leaders to the store of `target`, and waits until it has their graphs without a search.
+async fn transfer_leaders(target: &Node) {
+    wait::until("the new leader has the graphs", LIMIT, || async {
+        let stores = target.ctl(&["store", "list"])?;
+        let store = stores.as_array().into_iter().flatten().find(|store| store["address"] == *target.address());
+        let store = store.map(|store| store["id"].to_string()).unwrap_or_default();
+        for region in regions(target)? {
+            target.ctl(&["region", "transfer-leader", &region, &store]).ok();
         }
+        ensure!(graph_bytes(target).await? > GRAPH_BYTES, "store {store} has too few");
         Ok(())
     })
     .await;
+}
 
-    cluster.kill_all(&[0, 1, 2]);
-    (0..3).for_each(|index| cluster.start(index));
-    cluster.wait_ready().await;
+/// Searches until the stores have built the graphs.
+async fn await_graphs(cluster: &Cluster, model: &Model) {
     let client = cluster.nodes()[0].connect().await.unwrap();
-    wait::until("a search has built the graph again", LIMIT, || async {
-        assert_eq!(nearest(&client, 500.1).await, "1900 501 499");
+    wait::until("searches have built the graphs", LIMIT, || async {
+        check(&client, model, LENGTH / 2, 1).await;
         let mut bytes = 0.0;
         for node in cluster.nodes() {
             bytes += graph_bytes(node).await?;
         }
-        ensure!(bytes > 5e5, "the graphs have {bytes} bytes");
+        ensure!(bytes > GRAPH_BYTES, "the graphs have {bytes} bytes");
         Ok(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn searches_follow_their_snapshots_wherever_the_index_goes() {
+    let mut cluster = Cluster::start_ready(3).await;
+    let node = &cluster.nodes()[0];
+    let (client, old) = (node.connect().await.unwrap(), cluster.nodes()[2].connect().await.unwrap());
+    rows(&client, "CREATE EXTENSION vector; CREATE TABLE t (id int PRIMARY KEY, v vector(2))").await;
+    let insert = format!("INSERT INTO t SELECT n, ARRAY[n * 7919 % {LENGTH}, 0] FROM generate_series(1, {ROWS}) n");
+    rows(&client, &insert).await;
+    rows(&client, "CREATE INDEX near ON t USING hnsw (v vector_l2_ops)").await;
+    let model = Model::from_iter((1..=ROWS).map(|id| (id, id * 7919 % LENGTH)));
+    rows(&old, "BEGIN ISOLATION LEVEL REPEATABLE READ").await;
+    check(&old, &model, 0, 1).await;
+    let mut workload = Workload { random: ChaCha8Rng::seed_from_u64(1), model: model.clone(), old: Some((old, model)) };
+    workload.run(&cluster).await;
+
+    split(node).await;
+    workload.run(&cluster).await;
+    for target in cluster.nodes() {
+        transfer_leaders(target).await;
+    }
+    workload.run(&cluster).await;
+    wait::until("the last two regions are merged", LIMIT, || async {
+        if let [_, left, right] = &regions(node)?[..] {
+            node.ctl(&["region", "merge", right, left])?;
+        }
+        Ok(())
+    })
+    .await;
+    workload.run(&cluster).await;
+
+    workload.old = None;
+    cluster.kill_all(&[0, 1, 2]);
+    (0..3).for_each(|index| cluster.start(index));
+    cluster.wait_ready().await;
+    workload.run(&cluster).await;
+    await_graphs(&cluster, &workload.model).await;
+
+    let (copy, place) = (Cluster::start_ready(1).await, cluster.dir().join("backups"));
+    output(cluster.nodes()[0].command("backup").arg("--to").arg(&place)).unwrap();
+    output(copy.nodes()[0].command("restore").arg("--from").arg(&place)).unwrap();
+    await_graphs(&copy, &workload.model).await;
 }
