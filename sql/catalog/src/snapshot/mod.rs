@@ -479,8 +479,15 @@ impl CatalogSnapshot {
             .find(|class| class.name == name.name && class.access_method() == method && is_here(class))
     }
     /// Returns the operator class of an index key of the type `of`, if an extension has created it: the class that the
-    /// key names, or else the default class of `btree_gist`.
+    /// key names, or else the default class of `btree_gist` or of `ivfflat`.
     pub fn class_of_key(&self, method: &str, of: u32, named: Option<&RelationName>) -> Option<&Object> {
+        if pg::extensions::access_method(method).is_some() {
+            // Only one extension has classes of this method, so no search path is needed. Release 0.1.0 has stored and
+            // dumped their names without a schema.
+            let name = named.map(|name| name.name.as_str()).or(pg::extensions::vector_index::default_class(method))?;
+            let mut classes = self.of_kind(ObjectKind::OperatorClass);
+            return classes.find(|class| class.name == name && class.access_method() == method);
+        }
         if named.is_some() || method != "gist" || pg::exclusion::has_default_class(method, of) {
             return self.operator_class(method, named?);
         }

@@ -102,6 +102,12 @@ impl<'a> Display<'a> {
         expr.each_mut(0, &mut |expr, depth| {
             match &mut expr.kind {
                 _ if depth > 0 => return true,
+                // The analyser applies an extension type's modifier in a second cast. PostgreSQL shows only one.
+                ExprKind::Relabel(cast, _) if cast.ty == expr.ty && base_type::exactly(cast.ty).is_some() => {
+                    if let ExprKind::CoerceViaIo(operand, _) = &cast.kind {
+                        *cast = operand.clone();
+                    }
+                }
                 ExprKind::Func(Func { oid, args, form: FuncForm::Operator(operator), .. }) => {
                     let made = self.names.catalog().operator(*operator).map(|made| (made.namespace, &*made.name));
                     let own = made.or_else(|| of_base_type(*oid, args));

@@ -8,6 +8,7 @@ use rupg_types::Value;
 use crate::{
     Runtime,
     collation::Collator,
+    extensions::base_type,
     functions::{
         collations::{shown_operand, written_arguments},
         operators::{Operator, row_comparison},
@@ -40,6 +41,7 @@ impl ExprPrinter<'_> {
             ExprKind::Param(number) => format!("${number}"),
             ExprKind::Const(_) | ExprKind::SqlValue(_) => self.constant(expr),
             _ if let Some(operand) = shown_operand(expr) => self.text(operand),
+            _ if let Some(operand) = base_type::cast_operand(expr) => self.cast(operand, expr),
             ExprKind::Func(function) => self.function(function, expr),
             ExprKind::Relabel(arg, _)
             | ExprKind::CoerceViaIo(arg, _)

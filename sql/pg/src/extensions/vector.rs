@@ -283,6 +283,17 @@ pub(super) fn converts(from: u32, to: u32) -> bool {
     Precision::of_type(from).is_some() && Precision::of_type(to).is_some()
 }
 
+/// If the analyser has raised `error` because FlareDB lacks a part of pgvector, returns the name of that part.
+pub(super) fn missing_feature(error: &Error) -> Option<&'static str> {
+    let names = |of: Precision| error.message().split([' ', '.', '(', ')', ',']).any(|word| word == of.name());
+    let state = error.state();
+    if state == SqlState::UNDEFINED_OBJECT && error.message() == "type \"sparsevec\" does not exist" {
+        return error.position().map(|_| "the type sparsevec");
+    }
+    let is_mismatch = [SqlState::UNDEFINED_FUNCTION, SqlState::CANNOT_COERCE].contains(&state);
+    (is_mismatch && names(Single) && names(Half)).then_some("an implicit cast from vector to halfvec in this place")
+}
+
 /// Returns a vector's sort key: eight hexadecimal digits per element, which compare in the same order as the numbers.
 fn sort_key(text: &str) -> Result<String> {
     let bits = |element: f32| if element < 0.0 { !element.to_bits() } else { element.to_bits() | 1 << 31 };

@@ -241,6 +241,11 @@ fn receive_bits(bytes: &[u8]) -> Result<Vec<bool>> {
     Ok(bits.take(count).collect())
 }
 
+/// Returns the name of an access method's default operator class, which is for the type `vector`.
+pub fn default_class(method: &str) -> Option<&'static str> {
+    (method == "ivfflat").then_some("vector_l2_ops")
+}
+
 /// Resolves the operator class of a key whose type is `of`.
 fn operator_class(
     VectorIndexClauses { method, class, .. }: VectorIndexClauses<'_>,
@@ -249,9 +254,8 @@ fn operator_class(
 ) -> Result<(VectorType, Metric)> {
     let undefined =
         |what: String| Error::new(SqlState::UNDEFINED_OBJECT, format!("{what} for access method \"{method}\""));
-    let name = match class {
+    let name = match class.or(default_class(method).filter(|_| of == Some(VectorType::Vector))) {
         Some(name) => name,
-        None if method == "ivfflat" && of == Some(VectorType::Vector) => "vector_l2_ops",
         None => {
             let hint = "You must specify an operator class for the index or define a default operator class for the \
                         data type.";

@@ -149,7 +149,8 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
             let message = format!("column \"{}\" has pseudo-type record", parts.last().map_or("", String::as_str));
             return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
         }
-        let (class, order) = (operator_class(catalog, key, &method), order_words(key.descending, key.nulls_first));
+        let class = operator_class(catalog, (key, column_type.pg_type.oid()), &method);
+        let order = order_words(key.descending, key.nulls_first);
         shown.push(format!("{label}{class}{order}"));
         // Some types are indexed by a sort key, because their stored bytes do not sort correctly. A sort key cannot be
         // decoded, so unique indexes never use one: their duplicate-key errors must show the value.
@@ -235,9 +236,10 @@ fn definition(table: &TableDescriptor, create: &CreateIndex, [name, method, keys
 }
 
 /// Returns the key's operator class with a leading space. An extension's class is qualified with its schema.
-fn operator_class(catalog: &CatalogSnapshot, key: &IndexKey, method: &str) -> String {
+fn operator_class(catalog: &CatalogSnapshot, (key, of): (&IndexKey, u32), method: &str) -> String {
     let Some(name) = &key.class else { return String::new() };
-    let known = catalog.operator_class(method, name).map(|class| RelationName::qualified(&class.schema, &class.name));
+    let known = catalog.class_of_key(method, of, Some(name));
+    let known = known.map(|class| RelationName::qualified(&class.schema, &class.name));
     format!(" {}{}", known.as_ref().unwrap_or(name), parameters("", &key.class_parameters))
 }
 

@@ -4,7 +4,7 @@
 use catalog::{
     TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
-    descriptor::{HASH_SHARDS, MAX_HASH_SHARDS},
+    descriptor::{HASH_SHARDS, IndexEntryKind, MAX_HASH_SHARDS},
     error::{SqlError, SqlResult, SqlState},
     system::{oids, opclasses},
 };
@@ -175,6 +175,15 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
         }
         Hint::Parameters(said) if table.primary_key.as_deref() == Some(relation) => {
             return update_list(table, (AnnotationKind::KeyParameters, WHOLE), said, is_of_index);
+        }
+        Hint::Parameters(_)
+            if table
+                .expression_indexes
+                .iter()
+                .any(|own| own.name == relation && own.entries == IndexEntryKind::Vectors) =>
+        {
+            let hint = "Drop the index, and create it again.";
+            return Err(SqlError::unsupported("changing the options of a vector index").with_hint(hint));
         }
         _ if relation != table.name => return Ok(()),
         Hint::Statistics(_, target) if *target < -1 => {

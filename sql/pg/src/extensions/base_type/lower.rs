@@ -8,7 +8,7 @@
 //!
 //! Both the row executor and the columnar engine run the lowered query.
 
-use rupg_analyze::{Aggref, Column, Expr, ExprKind, FuncForm, Query, SortGroup, Target, types};
+use rupg_analyze::{Aggref, CastForm, Column, Expr, ExprKind, FuncForm, Query, SortGroup, Target, types};
 use rupg_catalog::{Catalog, FIRST_NORMAL_OID};
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
@@ -63,7 +63,12 @@ fn cast(expr: &mut Expr, pass: &Pass<'_>) -> Result<()> {
     let (to, type_mod) = (expr.ty, expr.typmod);
     let is_string = |of: u32| of == oid::UNKNOWN || (types::category(of) == types::STRING && !is_distinct(of));
     let is_modified = type_mod >= 0 && is_distinct(to);
-    if is_modified {
+    // The analyser accepts a modifier for every type, once one extension type takes it.
+    let is_written = matches!(
+        expr.kind,
+        ExprKind::Const(_) | ExprKind::Relabel(_, CastForm::Explicit) | ExprKind::CoerceViaIo(_, CastForm::Explicit)
+    );
+    if is_modified || is_written {
         catalog::check_modifier(to, type_mod)?;
     }
     let inner = match &expr.kind {

@@ -155,6 +155,14 @@ pub(crate) fn is_extreme(function: u32) -> bool {
     [runtime::Function::Greatest, runtime::Function::Least].iter().any(|own| own.oid() == function)
 }
 
+/// If `expr` is a lowered cast from or to an extension-defined type, returns the value that it converts.
+pub(crate) fn cast_operand(expr: &Expr) -> Option<&Expr> {
+    let rupg_analyze::ExprKind::Func(call) = &expr.kind else { return None };
+    let operand = call.args.first().filter(|_| call.oid == runtime::Function::Cast.oid())?;
+    // A type modifier is applied in a second cast.
+    cast_operand(operand).filter(|_| operand.ty == expr.ty).or(Some(operand))
+}
+
 /// Calls `change` for each direct child of `expr`. Subqueries are skipped.
 fn each_child(expr: &mut Expr, change: &mut dyn FnMut(&mut Expr)) {
     let mut is_child = false;
