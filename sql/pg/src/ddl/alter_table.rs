@@ -85,6 +85,8 @@ pub enum AlterAction {
     Inherit(RelationName),
     /// NO INHERIT, with the parent table to remove.
     NoInherit(RelationName),
+    /// OF with its composite type, or NOT OF.
+    OfType(Option<RelationName>),
     /// ENABLE or DISABLE TRIGGER, with the keywords that precede TRIGGER, such as ENABLE REPLICA.
     SwitchTriggers(TriggerSelection, &'static str),
     /// A subcommand that tunes PostgreSQL's storage or planner, such as SET STATISTICS.
@@ -122,6 +124,8 @@ pub enum Hint {
     Parameters(Vec<Parameter>),
     /// SET STATISTICS of a column.
     Statistics(String, i32),
+    /// SET STATISTICS of the index column with this number, counted from 1.
+    IndexStatistics(i16),
     /// SET STORAGE of a column.
     Storage(String, String),
     /// CLUSTER ON an index, or SET WITHOUT CLUSTER.
@@ -182,6 +186,7 @@ impl AlterAction {
                 | Self::Owner(_)
                 | Self::RowSecurity(_)
                 | Self::ForceRowSecurity(_)
+                | Self::OfType(_)
                 | Self::Hint(_)
         );
         !is_local && self.relative().is_none()
@@ -219,6 +224,8 @@ impl AlterAction {
             Self::Detach { .. } => "DETACH PARTITION",
             Self::Inherit(_) => "INHERIT",
             Self::NoInherit(_) => "NO INHERIT",
+            Self::OfType(Some(_)) => "OF",
+            Self::OfType(None) => "NOT OF",
             Self::SwitchTriggers(_, verb) => return format!("{verb} TRIGGER"),
             Self::Hint(_) => "SET",
         };
@@ -314,6 +321,8 @@ fn action(command: &AlterTableCmd, table: &str, tokens: Range<usize>, source: &S
         (T::AT_DetachPartitionFinalize, Some(Node::PartitionCmd(detach))) => {
             A::Detach { partition: source.relation(detach.name.as_deref())?, mode: DetachMode::Finalize }
         }
+        (T::AT_AddOf, Some(Node::TypeName(of))) => A::OfType(Some(source.name(&of.names)?)),
+        (T::AT_DropOf, _) => A::OfType(None),
         (T::AT_AddInherit, Some(Node::RangeVar(parent))) => A::Inherit(source.relation(Some(parent))?),
         (T::AT_DropInherit, Some(Node::RangeVar(parent))) => A::NoInherit(source.relation(Some(parent))?),
         (T::AT_EnableTrig, _) => A::SwitchTriggers(TriggerSelection::Named(name), "ENABLE"),
@@ -362,10 +371,13 @@ fn hint(command: &AlterTableCmd) -> Result<Hint> {
     Ok(match (command.subtype, &command.def) {
         (T::AT_SetRelOptions, Some(Node::List(list))) => Hint::Parameters(storage::parameters(list)),
         (T::AT_ResetRelOptions, Some(Node::List(list))) => Hint::Parameters(storage::reset_parameters(list)?),
-        (T::AT_SetOptions, Some(Node::List(list))) => Hint::ColumnParameters(required(name)?, storage::parameters(list)),
+        (T::AT_SetOptions, Some(Node::List(list))) => {
+            Hint::ColumnParameters(required(name)?, storage::parameters(list))
+        }
         (T::AT_ResetOptions, Some(Node::List(list))) => {
             Hint::ColumnParameters(required(name)?, storage::reset_parameters(list)?)
         }
+        (T::AT_SetStatistics, Some(Node::Integer(_))) if name.is_none() => Hint::IndexStatistics(command.num),
         (T::AT_SetStatistics, Some(Node::Integer(target))) => Hint::Statistics(name.unwrap_or_default(), *target),
         (T::AT_SetStorage, Some(Node::String(storage))) => Hint::Storage(required(name)?, storage.to_string()),
         (T::AT_ClusterOn | T::AT_DropCluster, _) => Hint::Cluster(name),
@@ -387,8 +399,6 @@ fn unsupported(subcommand: T) -> Error {
     let words = match subcommand {
         T::AT_EnableRule | T::AT_EnableAlwaysRule | T::AT_EnableReplicaRule => "ENABLE RULE",
         T::AT_DisableRule => "DISABLE RULE",
-        T::AT_AddOf => "OF",
-        T::AT_DropOf => "NOT OF",
         T::AT_SetExpression => "SET EXPRESSION",
         T::AT_SetStatistics => "SET STATISTICS DEFAULT",
         T::AT_GenericOptions | T::AT_AlterColumnGenericOptions => "OPTIONS",

@@ -104,12 +104,24 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (json_subscripts::SET_ELEMENT_OID, Implementation::Called(|_, arguments| json_subscripts::set_element(arguments))),
     (MATCH_ARRAY, Implementation::MatchArray),
     (super::current_of::OID, Implementation::Session(|arguments, at| super::current_of::call(arguments, at.host))),
+    (3181, Implementation::Called(|_, rows| super::record_image::is_equal(rows, true))),
+    (3182, Implementation::Called(|_, rows| super::record_image::is_equal(rows, false))),
+    (3183, Implementation::Called(|_, rows| super::record_image::has_order(rows, std::cmp::Ordering::is_lt))),
+    (3184, Implementation::Called(|_, rows| super::record_image::has_order(rows, std::cmp::Ordering::is_gt))),
+    (3185, Implementation::Called(|_, rows| super::record_image::has_order(rows, std::cmp::Ordering::is_le))),
+    (3186, Implementation::Called(|_, rows| super::record_image::has_order(rows, std::cmp::Ordering::is_ge))),
     (super::column_size::OID, Implementation::Called(super::column_size::of_computed)),
     (super::column_size::STORED_OID, Implementation::Called(super::column_size::of_stored)),
     (super::conversion::LENGTH, Implementation::Called(super::conversion::length)),
     (super::conversion::CONVERT_FROM, Implementation::Called(super::conversion::convert_from)),
     (super::conversion::CONVERT_TO, Implementation::Called(super::conversion::convert_to)),
     (super::conversion::CONVERT, Implementation::Called(super::conversion::convert)),
+    (super::xpath::table::OID, Implementation::Set(super::xpath::table::rows)),
+    (2931, Implementation::Called(|_, arguments| super::xpath::values(arguments))),
+    (2932, Implementation::Called(|_, arguments| super::xpath::values(arguments))),
+    (2614, Implementation::Called(|_, arguments| super::xpath::exists(arguments))),
+    (3049, Implementation::Called(|_, arguments| super::xpath::exists(arguments))),
+    (3050, Implementation::Called(|_, arguments| super::xpath::exists(arguments))),
     (3715, Implementation::TextTokens),
     (3716, Implementation::TextTokens),
     (NUMBER_INPUT, Implementation::Called(pg15::number_input)),
@@ -267,6 +279,7 @@ pub const SESSIONS: &[&str] = &[
     "pg_get_userbyid",
     "pg_get_viewdef",
     "pg_has_role",
+    "pg_index_*",
     "pg_indexes_size",
     "pg_is_in_recovery",
     "pg_is_other_temp_schema",
@@ -352,6 +365,10 @@ pub(crate) fn register() {
         collations::runtime::rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
         builtin::add_system_proc(check_table::row(OWN_FUNCTIONS, HANDED_OUT));
         builtin::add_system_proc(json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT));
+        builtin::add_system_proc(super::xpath::table::row(
+            OWN_FUNCTIONS,
+            json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT),
+        ));
         builtin::add_system_proc(super::current_of::row(OWN_FUNCTIONS, HANDED_OUT));
         super::column_size::stored_row(HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
         builtin::add_system_proc(ProcRow {
@@ -518,7 +535,7 @@ pub(crate) fn call(
             })
         }
         Some(Implementation::MatchArray) => match_array(call, arguments, cases)?,
-        Some(Implementation::TextSearch) => super::filtering_dictionaries::call(oid, call, arguments)?,
+        Some(Implementation::TextSearch) => super::text_search::call(oid, call, arguments)?,
         Some(Implementation::TextTokens) => return text_search::tokens(oid, call, arguments),
         Some(Implementation::Regex) => return unchanged(),
         Some(Implementation::Set(run)) => return run(arguments),

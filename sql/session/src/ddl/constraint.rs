@@ -73,6 +73,7 @@ pub async fn add(
             add_using(gateway, pending, table, (key, index), transaction).await
         }
         Constraint::Key(key) if key.primary => {
+            key.columns.iter().try_for_each(|name| table.place_of(name).map(drop))?;
             primary_key::add_key(gateway, pending, table, create_table::read_key(key, &table.columns)?, transaction)
                 .await
         }
@@ -128,7 +129,9 @@ async fn add_using(
         return Ok(());
     }
     if !foreign_key::on_table(&pending.catalog, table, Some(found.id)).is_empty() {
-        return Err(SqlError::unsupported("such a constraint USING an index that foreign keys use"));
+        return Err(SqlError::unsupported(
+            "PRIMARY KEY or a deferrable constraint USING an index that foreign keys use",
+        ));
     }
     let hints = table.annotations(catalog::annotation::AnnotationKind::Parameters, found.id);
     let hints = Vec::from_iter(hints.map(str::to_owned));

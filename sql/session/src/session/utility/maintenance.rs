@@ -16,7 +16,7 @@ use pg::maintenance::{Maintenance, MaintenanceTarget, RelationName};
 use super::{UtilityStatement, shared};
 use crate::session::log_settings::LogClass;
 use crate::{
-    session::{Session, TransactionStatus, portal::RunningStatement},
+    session::{Session, portal::RunningStatement},
     table_locks::TableLockRequest,
 };
 
@@ -33,11 +33,7 @@ impl UtilityStatement for Maintenance {
     }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            if let Some(what) = self.alone.filter(|_| session.transaction.status() == TransactionStatus::InTransaction)
-            {
-                let message = format!("{what} cannot run inside a transaction block");
-                return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
-            }
+            self.alone.map_or(Ok(()), |what| session.check_top_level(what))?;
             let catalog = session.snapshot();
             self.kept.iter().try_for_each(|kept| check(&catalog, kept))?;
             for (table, is_named) in tables(self, &catalog) {
@@ -126,6 +122,11 @@ fn check(catalog: &CatalogSnapshot, MaintenanceTarget { table: name, columns }: 
     match catalog.resolve(name.0.as_deref(), &name.1) {
         Ok(table) => match columns.iter().find(|column| table.position(column).is_none()) {
             Some(column) => Err(SqlError::undefined_column(column, &table.name)),
+            None if let Some(twice) = (1..columns.len()).find(|at| columns[..*at].contains(&columns[*at])) => {
+                let message =
+                    format!("column \"{}\" of relation \"{}\" appears more than once", columns[twice], table.name);
+                Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message))
+            }
             None => Ok(()),
         },
         Err(error) => schema_of(catalog, name).map(drop).ok_or(error),

@@ -1,0 +1,35 @@
+//! Rejects the definitions that the rupg library accepts and PostgreSQL 15 does not.
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::nodes::{DefElem, List, Node};
+
+use crate::extensions;
+
+fn options(list: &List) -> impl Iterator<Item = &DefElem> {
+    list.iter().flatten().filter_map(|node| if let Node::DefElem(option) = node { Some(&**option) } else { None })
+}
+
+/// Fails with 58P01 for a function of a C library that is no extension, and with 42601 for a change of an operator that
+/// only later versions allow. rupg has stand-ins for the functions of PostgreSQL's test library.
+pub(crate) fn check(node: &Node) -> Result<()> {
+    match node {
+        Node::CreateFunctionStmt(create) if extensions::linked(node).is_none() => {
+            let argument =
+                |name: &str| options(&create.options).find(|own| own.defname.as_deref() == Some(name))?.arg.as_ref();
+            if let (Some(Node::String(language)), Some(Node::List(source))) = (argument("language"), argument("as"))
+                && let (true, Some(Some(Node::String(file)))) = (language.eq_ignore_ascii_case("c"), source.first())
+            {
+                let message = format!("could not access file \"{file}\": No such file or directory");
+                return Err(Error::new(SqlState::UNDEFINED_FILE, message));
+            }
+            Ok(())
+        }
+        Node::AlterOperatorStmt(alter) => {
+            let mut names = options(&alter.options).filter_map(|option| option.defname.as_deref());
+            names.find(|name| matches!(*name, "commutator" | "negator" | "hashes" | "merges")).map_or(Ok(()), |name| {
+                Err(Error::new(SqlState::SYNTAX_ERROR, format!("operator attribute \"{name}\" cannot be changed")))
+            })
+        }
+        _ => Ok(()),
+    }
+}
