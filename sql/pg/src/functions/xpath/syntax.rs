@@ -189,7 +189,9 @@ impl<'a> Parser<'a> {
             return self.expect(")").map(|()| Some(inner));
         }
         let is_function = |name: &&str| !matches!(*name, "node" | "text" | "comment" | "processing-instruction");
-        let Some(name) = self.name_before("(").filter(is_function) else { return Ok(self.literal()?.map(Expr::Literal)) };
+        let Some(name) = self.name_before("(").filter(is_function) else {
+            return Ok(self.literal()?.map(Expr::Literal));
+        };
         self.take(name.len());
         self.expect("(")?;
         let mut arguments = Vec::new();
