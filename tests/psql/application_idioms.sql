@@ -17,6 +17,18 @@ SET standard_conforming_strings = true;
 SET row_security = t;
 SET client_min_messages = info;
 SHOW client_min_messages;
+SET SCHEMA 'other';
+SHOW search_path;
+SET TIME ZONE INTERVAL '2' HOUR;
+SHOW TIME ZONE;
+RESET TIME ZONE;
+SET NAMES DEFAULT;
+SET XML OPTION CONTENT;
+SHOW SESSION AUTHORIZATION;
+SET lock_timeout = 1e4;
+SHOW lock_timeout;
+SET lc_monetary = 'POSIX';
+SET ssl_renegotiation_limit = 0;
 RESET ALL;
 
 -- The settings of the server can be read, and not changed.
@@ -44,7 +56,7 @@ DROP SCHEMA "Tenant's";
 -- The modes of a transaction.
 BEGIN;
 SELECT set_config('transaction_read_only', 'on', true);
-CREATE TABLE refused ();
+SHOW transaction_read_only;
 ROLLBACK;
 BEGIN ISOLATION LEVEL REPEATABLE READ;
 COMMIT AND CHAIN;
@@ -79,3 +91,17 @@ SELECT p.missing FROM person p;
 
 SELECT attname, information_schema._pg_truetypid(a.*, t.*)::regtype, information_schema._pg_truetypmod(a, t)
 FROM pg_attribute a JOIN pg_type t ON t.oid = atttypid WHERE attrelid = 'person'::regclass AND attnum > 0 ORDER BY attnum;
+SELECT 'a'::information_schema.sql_identifier, CAST(1 AS information_schema.cardinal_number) AS one;
+
+CREATE DATABASE idioms_template ALLOW_CONNECTIONS true;
+ALTER DATABASE idioms_template IS_TEMPLATE true;
+SELECT datistemplate FROM pg_database WHERE datname = 'idioms_template';
+DROP DATABASE idioms_template;
+ALTER DATABASE idioms_template IS_TEMPLATE = 0;
+DROP DATABASE idioms_template;
+
+BEGIN;
+SET LOCAL client_min_messages = warning;
+DROP SCHEMA public CASCADE;
+CREATE FUNCTION public.homeless() RETURNS int RETURN 1;
+ROLLBACK;

@@ -182,8 +182,8 @@ APPLICATIONS = [
         eventually listens
         sdig 127.0.0.1 "$PORT" www.example.org A | grep 192.0.2.1
         util replace-rrset example.org www A 192.0.2.2
+        util rectify-zone example.org
         sdig 127.0.0.1 "$PORT" www.example.org A | grep 192.0.2.2
-        sdig 127.0.0.1 "$PORT" other.example.org A dnssec | tee answer
-        grep -P '^1\\sns.example.org.*NSEC\\s.*www.example.org' answer
+        sdig 127.0.0.1 "$PORT" other.example.org A dnssec | grep '^1.ns.example.org.*NSEC.www.example.org'
     """),
 ]

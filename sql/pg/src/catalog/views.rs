@@ -29,7 +29,7 @@ pub(crate) struct View {
 }
 
 /// The domains of `information_schema`, and the base types that replace them. Clients cannot see the difference.
-const DOMAINS: [(&str, &str); 5] = [
+pub(crate) const DOMAINS: [(&str, &str); 5] = [
     ("sql_identifier", "name"),
     ("character_data", "varchar"),
     ("cardinal_number", "int4"),

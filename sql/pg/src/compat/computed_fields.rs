@@ -30,7 +30,7 @@ pub(crate) fn correct(reference: &ColumnRef, scope: &Scope<'_>, tokens: &Tokens<
     let lacks_column = columns.is_some_and(|all| all.iter().all(|own| own.as_ref().is_some_and(|own| *own != **name)));
     let Some(first) = tokens.at(reference.location).filter(|_| lacks_column) else { return false };
     let last = first + 2 * (reference.fields.len() - 1);
-    let call = format!("{}({}*)", rupg_func::quote_identifier(name), &tokens.text[tokens.span(first..last)]);
+    let call = format!("{}({}.*)", rupg_func::quote_identifier(name), tokens.word(last - 2));
     edits.replace(tokens.span(first..last + 1), call);
     true
 }

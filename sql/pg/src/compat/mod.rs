@@ -22,6 +22,7 @@ pub(crate) mod row_lists;
 pub(crate) mod rule_rows;
 pub(crate) mod set_values;
 pub(crate) mod source;
+pub(crate) mod standard_domains;
 pub(crate) mod stored_locations;
 #[cfg(test)]
 mod tests;

@@ -245,3 +245,8 @@ fn computed_fields() {
     let sum = "CREATE FUNCTION total(t) RETURNS int LANGUAGE sql AS 'SELECT $1.a + $1.b'";
     assert_eq!(answer(&[TABLE, sum], "SELECT t.total FROM t"), "42703");
 }
+
+#[test]
+fn standard_domains() {
+    assert_ne!(answer(&[], "SELECT 'a'::information_schema.sql_identifier"), "a");
+}

@@ -51,6 +51,8 @@ pub enum DatabaseStatement {
     Alter {
         /// The database to alter.
         name: String,
+        /// The new value of IS_TEMPLATE, if given.
+        is_template: Option<bool>,
         /// The new CONNECTION LIMIT, if given. −1 means no limit.
         connection_limit: Option<i32>,
     },
@@ -87,13 +89,14 @@ impl DatabaseStatement {
                 DatabaseStatement::Rename { name: text(&rename.subname), to: text(&rename.newname) }
             }
             Node::AlterDatabaseStmt(alter) => {
-                let said = |name: &str| alter.options.iter().flatten().any(|node| is_named(node, name));
-                match ["is_template", "allow_connections", "tablespace"].into_iter().find(|name| said(name)) {
-                    Some(name) => return Err(not_yet(&format!("ALTER DATABASE with {name}"))),
-                    None => DatabaseStatement::Alter {
-                        name: text(&alter.dbname),
-                        connection_limit: connection_limit(&alter.options)?,
-                    },
+                if alter.options.iter().flatten().any(|node| is_named(node, "tablespace")) {
+                    return Err(not_yet("ALTER DATABASE with tablespace"));
+                }
+                check_connections_allowed(&alter.options)?;
+                DatabaseStatement::Alter {
+                    name: text(&alter.dbname),
+                    is_template: switch(&alter.options, "is_template")?,
+                    connection_limit: connection_limit(&alter.options)?,
                 }
             }
             Node::CommentStmt(comment) if comment.objtype == ObjectType::OBJECT_DATABASE => {
@@ -104,7 +107,8 @@ impl DatabaseStatement {
     }
 
     fn create(name: String, options: &[Option<Node>]) -> Result<Self> {
-        let (mut owner, mut template, mut encoding, mut is_template) = (None, None, None, false);
+        let (mut owner, mut template, mut encoding) = (None, None, None);
+        check_connections_allowed(options)?;
         let mut locale = LocaleOptions::default();
         for said in options.iter().flatten().filter_map(option) {
             // DEFAULT is equivalent to omitting the option.
@@ -117,9 +121,9 @@ impl DatabaseStatement {
                 "lc_ctype" => locale.ctype = value,
                 "icu_locale" => locale.icu = value,
                 "locale_provider" => locale.provider = value,
-                "is_template" => is_template = value.is_none_or(|value| matches!(value.as_str(), "true" | "on" | "1")),
                 "owner" => owner = value,
-                "connection_limit" | "strategy" | "oid" | "collation_version" | "tablespace" | "allow_connections" => {}
+                "connection_limit" | "strategy" | "oid" | "collation_version" | "tablespace" | "allow_connections"
+                | "is_template" => {}
                 other => {
                     let message = format!("option \"{other}\" not recognized");
                     return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_position(said.at));
@@ -132,7 +136,7 @@ impl DatabaseStatement {
             template,
             encoding,
             locale,
-            is_template,
+            is_template: switch(options, "is_template")?.unwrap_or(false),
             connection_limit: connection_limit(options)?,
         })
     }
@@ -186,6 +190,24 @@ fn connection_limit(options: &[Option<Node>]) -> Result<Option<i32>> {
             Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid connection limit: {limit}")))
         }
         Some(_) => Err(Error::new(SqlState::SYNTAX_ERROR, "connection_limit requires an integer value")),
+    }
+}
+
+/// Returns the boolean option `name` if it is given. Fails with 42601 for a value that is no boolean.
+fn switch(options: &[Option<Node>], name: &str) -> Result<Option<bool>> {
+    let Some(Node::DefElem(said)) = options.iter().flatten().find(|node| is_named(node, name)) else { return Ok(None) };
+    match (&said.arg, word(&said.arg).to_lowercase().as_str()) {
+        (None, _) => Ok(None),
+        (Some(Node::Integer(1)), _) | (_, "true" | "on") => Ok(Some(true)),
+        (Some(Node::Integer(0)), _) | (_, "false" | "off") => Ok(Some(false)),
+        _ => Err(Error::new(SqlState::SYNTAX_ERROR, format!("{name} requires a Boolean value"))),
+    }
+}
+
+fn check_connections_allowed(options: &[Option<Node>]) -> Result<()> {
+    match switch(options, "allow_connections")? {
+        Some(false) => Err(not_yet("ALLOW_CONNECTIONS false").with_hint("Use CONNECTION LIMIT 0.")),
+        _ => Ok(()),
     }
 }
 

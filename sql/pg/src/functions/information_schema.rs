@@ -158,7 +158,8 @@ pub(crate) fn rows(offset: u32, lang: u32) -> impl Iterator<Item = ProcRow> {
         ..row(EXPAND_ARRAY, "_pg_expandarray", oid::RECORD)
     };
     let of_columns = OF_COLUMNS.map(|(number, name, gives, _)| ProcRow {
-        argtypes: &[oid::RECORD, oid::RECORD],
+        // The rupg library does not coerce the rows of system tables to `record`.
+        argtypes: &[oid::ANY, oid::ANY],
         argnames: None,
         ..row(number, name, gives)
     });

@@ -1,11 +1,10 @@
-//! Parses the forms of SET and RESET that the `sqlparser` crate cannot parse: SET clauses in the definitions of roles,
-//! databases and functions, and statements that set the session's role.
+//! SET and RESET: the statements, and the clauses in the definitions of roles, databases and functions.
 
-use rupg_common::Result;
-use rupg_sql::nodes::{Node, TransactionStmtKind, VariableSetKind, VariableSetStmt};
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::nodes::{Node, TransactionStmtKind, TypeCast, VariableSetKind, VariableSetStmt};
 
 use crate::parse::{
-    parsed::{ParsedStatement, not_yet, parse, quoted},
+    parsed::{ParsedStatement, not_yet, quoted},
     tokens::{Edits, Tokens},
 };
 
@@ -25,15 +24,28 @@ impl Assignment {
             return Err(not_yet("SET … FROM CURRENT"));
         }
         let name = set.name.as_deref().map(str::to_ascii_lowercase);
-        let word = |node: &Node| match if let Node::A_Const(constant) = node { &constant.val } else { &None } {
-            Some(Node::String(schema)) if name.as_deref() == Some("search_path") => Ok(quoted(schema)),
-            Some(Node::String(text) | Node::Float(text)) => Ok(text.to_string()),
-            Some(Node::Integer(number)) => Ok(number.to_string()),
-            _ => Err(not_yet("this form of SET")),
+        let word = |node: &Node| match (node, constant(node)) {
+            (_, Some(Node::String(schema))) if name.as_deref() == Some("search_path") => Ok(quoted(schema)),
+            (_, Some(Node::String(text) | Node::Float(text))) => Ok(text.to_string()),
+            (_, Some(Node::Integer(number))) => Ok(number.to_string()),
+            (Node::TypeCast(interval), _) => zone_interval(interval).ok_or_else(|| not_yet("this form of SET")),
+            _ => Err(Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"NULL\"")),
         };
         let words = set.args.iter().flatten().map(word).collect::<Result<Vec<String>>>()?;
         Ok(Assignment { value: (!words.is_empty()).then(|| words.join(", ")), name })
     }
+}
+
+fn constant(node: &Node) -> Option<&Node> {
+    if let Node::A_Const(constant) = node { constant.val.as_ref() } else { None }
+}
+
+/// Returns the value of SET TIME ZONE INTERVAL, such as `INTERVAL '2:00'` for `INTERVAL '2' HOUR`.
+fn zone_interval(interval: &TypeCast) -> Option<String> {
+    let Node::String(text) = constant(interval.arg.as_ref()?)? else { return None };
+    // The grammar admits only HOUR and HOUR TO MINUTE, which give one modifier. A precision gives two.
+    let is_hours = interval.typeName.as_ref()?.typmods.len() == 1 && !text.contains(':');
+    Some(format!("INTERVAL '{}{}'", &**text, if is_hours { ":00" } else { "" }))
 }
 
 /// A statement with clauses `SET name FROM CURRENT`, which take their values from the session that runs it.
@@ -97,27 +109,27 @@ pub(crate) fn schemas_of(text: &str) -> Vec<String> {
     parts.map(str::trim).map(name).collect()
 }
 
-/// SET ROLE, SET SESSION AUTHORIZATION, and their forms with RESET.
+/// A SET or RESET statement, in any of its spellings, such as SET ROLE, SET SCHEMA or RESET TIME ZONE.
 #[derive(Clone, Debug)]
-pub struct SetRole {
-    /// The name of the setting to change: `role` or `session_authorization`.
-    pub setting: String,
-    /// The role to switch to, or `None` to return to the default role.
-    pub role: Option<String>,
+pub struct SetStatement {
+    /// The setting and its new value.
+    pub assignment: Assignment,
     /// True for SET LOCAL, which lasts only until the transaction ends.
     pub local: bool,
     /// The command tag.
     pub tag: &'static str,
 }
 
-impl SetRole {
-    /// Parses one SET or RESET of ROLE or SESSION AUTHORIZATION. Returns `None` for any other text.
-    pub fn parse(text: &str) -> Option<Self> {
-        let Node::VariableSetStmt(set) = parse(text).ok()?.pop()?.node else { return None };
-        let Assignment { name, value } = Assignment::of(&set).ok()?;
-        let setting = name.filter(|name| name == "role" || name == "session_authorization")?;
-        let tag = if set.kind == VariableSetKind::VAR_RESET { "RESET" } else { "SET" };
-        Some(SetRole { setting, role: value, local: set.is_local, tag })
+impl SetStatement {
+    /// Converts a parsed statement. Returns `None` for any other, including [`TransactionModes`] and [`FromCurrent`].
+    pub fn of(parsed: &ParsedStatement) -> Result<Option<Self>> {
+        let Node::VariableSetStmt(set) = &parsed.node else { return Ok(None) };
+        let tag = match set.kind {
+            VariableSetKind::VAR_SET_VALUE | VariableSetKind::VAR_SET_DEFAULT => "SET",
+            VariableSetKind::VAR_RESET | VariableSetKind::VAR_RESET_ALL => "RESET",
+            _ => return Ok(None),
+        };
+        Ok(Some(SetStatement { assignment: Assignment::of(set)?, local: set.is_local, tag }))
     }
 }
 

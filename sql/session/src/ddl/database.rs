@@ -70,18 +70,11 @@ pub async fn run(
             limit_connections(pending, id, *connection_limit);
             Ok(Vec::new())
         }
-        DatabaseStatement::Rename { name, to } => {
-            if pending.catalog.database(name)?.id == pending.catalog.searched().database {
-                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "current database cannot be renamed"));
-            }
-            let database = changed(&pending.catalog, name)?;
-            check_free(&pending.catalog, to)?;
-            let known = pending.catalog.object(database.id).cloned().ok_or_else(|| missing(name))?;
-            let version = known.version + 1;
-            pending.put_object(Arc::new(ObjectDescriptor { name: to.clone(), version, ..(*known).clone() }));
-            Ok(Vec::new())
-        }
+        DatabaseStatement::Rename { name, to } => rename(pending, name, to).map(|()| Vec::new()),
         DatabaseStatement::Drop { name, if_exists, .. } => match changed(&pending.catalog, name) {
+            Ok(database) if database.is_template => {
+                Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, "cannot drop a template database"))
+            }
             Ok(database) => {
                 drop(pending, all, database.id);
                 Ok(Vec::new())
@@ -96,21 +89,38 @@ pub async fn run(
             comment(pending, pending.catalog.database(name)?.id, text);
             Ok(Vec::new())
         }
-        DatabaseStatement::Alter { name, connection_limit } => {
-            limit_connections(pending, pending.catalog.database(name)?.id, *connection_limit);
-            Ok(Vec::new())
+        DatabaseStatement::Alter { name, is_template, connection_limit } => {
+            let database = pending.catalog.database(name)?;
+            limit_connections(pending, database.id, *connection_limit);
+            mark_template(pending, &database, is_template.unwrap_or(database.is_template)).map(|()| Vec::new())
         }
     }
 }
 
-/// Returns the marks of a new database.
-async fn marks(gateway: &Gateway, is_template: bool) -> SqlResult<Vec<String>> {
-    let version = gateway.config().pd.cluster_version().await?;
-    let marks = [
-        (catalog::database::IS_TEMPLATE, is_template),
-        (catalog::database::OWN_ADVISORY_LOCKS, version.allows(proto::version::Feature::ExtendedObjects)),
-    ];
-    Ok(marks.into_iter().filter(|(_, is_set)| *is_set).map(|(mark, _)| mark.to_owned()).collect())
+fn rename(pending: &mut PendingDdl, name: &str, to: &str) -> SqlResult<()> {
+    if pending.catalog.database(name)?.id == pending.catalog.searched().database {
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "current database cannot be renamed"));
+    }
+    let database = changed(&pending.catalog, name)?;
+    check_free(&pending.catalog, to)?;
+    let known = pending.catalog.object(database.id).cloned().ok_or_else(|| missing(name))?;
+    let version = known.version + 1;
+    pending.put_object(Arc::new(ObjectDescriptor { name: to.to_owned(), version, ..(*known).clone() }));
+    Ok(())
+}
+
+/// Sets whether a database is a template. Fails with 0A000 for a change of a built-in database.
+fn mark_template(pending: &mut PendingDdl, database: &Database, is_template: bool) -> SqlResult<()> {
+    if database.is_template != is_template {
+        let built_in = || SqlError::unsupported(format!("a change of IS_TEMPLATE of the database {}", database.name));
+        let known =
+            pending.catalog.object(database.id).filter(|_| !database.is_fixed()).cloned().ok_or_else(built_in)?;
+        let mut new = ObjectDescriptor { version: known.version + 1, ..(*known).clone() };
+        new.others.retain(|mark| mark != catalog::database::IS_TEMPLATE);
+        new.others.extend(is_template.then(|| catalog::database::IS_TEMPLATE.to_owned()));
+        pending.put_object(Arc::new(new));
+    }
+    Ok(())
 }
 
 /// Sets a database's comment. An empty text removes it.

@@ -94,6 +94,10 @@ pub async fn define(
     }
     match defined.made.clone() {
         Some(made) if made.kind == ObjectKind::Schema && made.name == PUBLIC_SCHEMA => restore_public(pending),
+        // The analyser's catalog always has the schema `public`.
+        Some(made) if made.schema == PUBLIC_SCHEMA && !pending.catalog.has_schema(PUBLIC_SCHEMA) => {
+            return Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, "schema \"public\" does not exist"));
+        }
         // Store only the new object's CREATE statement. Loading the object replays that statement, which also repeats
         // its side effects on other objects, such as renaming an array type.
         Some(made) => {

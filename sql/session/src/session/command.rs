@@ -6,16 +6,14 @@ use catalog::{
     CatalogSnapshot,
     access::{Class, Securable},
     error::{Severity, SqlError, SqlResult, SqlState},
-    name::quoted,
     planted::Planted,
     table_locks::Mode,
     types::{Datum, Format, FormatSettings, PgType},
 };
 use futures::FutureExt;
-use pg::{access::AccessChange, ddl::Ddl};
+use pg::{access::AccessChange, ddl::Ddl, settings::SetStatement};
 use sqlparser::ast::{
-    DateTimeField, DiscardObject, Expr, Ident, ObjectName, Reset, Set, Statement, TransactionAccessMode,
-    TransactionIsolationLevel, TransactionMode, UnaryOperator, Value,
+    DiscardObject, Ident, Set, Statement, TransactionAccessMode, TransactionIsolationLevel, TransactionMode,
 };
 use table::write::Isolation;
 
@@ -24,7 +22,7 @@ use super::{
     evaluator::SessionEvaluator,
     portal::{Portal, PreparedStatement, RunningStatement, Tag, no_statement},
     session_functions::is_transaction_mode,
-    settings::{ROLE, SEARCH_PATH, SESSION_AUTHORIZATION, Settings, written},
+    settings::{ROLE, SESSION_AUTHORIZATION, Settings, written},
     step::{RowBatch, RowShape},
     transaction::State,
 };
@@ -87,8 +85,8 @@ impl Session {
     /// Runs a command. `single` means that it is alone in its message and outside of a transaction. The futures of rare
     /// or large commands are boxed, to keep this future small for BEGIN and COMMIT.
     pub(super) async fn command(&mut self, statement: &Arc<Statement>, single: bool) -> SqlResult<RunningStatement> {
-        if !single && matches!(**statement, Statement::Set(_) | Statement::Reset(_)) {
-            // Open the implicit transaction, so that the SET or RESET is rolled back if a later statement fails.
+        if !single && matches!(**statement, Statement::Set(_)) {
+            // Open the implicit transaction, so that the SET is rolled back if a later statement fails.
             self.open(false)?;
         }
         match &**statement {
@@ -101,14 +99,8 @@ impl Session {
             Statement::Set(Set::SetTransaction { snapshot: Some(identifier), .. }) => {
                 Box::pin(self.import_snapshot(identifier.to_string().trim_matches('\''))).await
             }
-            Statement::Set(set) => self.set(set, single),
-            Statement::Reset(reset) => {
-                match &reset.reset {
-                    Reset::ALL => self.reset_all(),
-                    Reset::SessionAuthorization => self.assign(SESSION_AUTHORIZATION, None, false)?,
-                    Reset::ConfigurationParameter(name) => self.assign(&setting_name(name), None, false)?,
-                }
-                Ok(RunningStatement::done("RESET"))
+            Statement::Set(Set::SetTransaction { modes, session, .. }) => {
+                self.set_characteristics(modes, *session).map(|()| RunningStatement::done("SET"))
             }
             Statement::ShowVariable { variable } => self.show(variable),
             Statement::Discard { object_type } => Box::pin(self.discard(object_type)).await,
@@ -216,62 +208,47 @@ impl Session {
         self.changes.extend(changes);
     }
 
-    fn set(&mut self, set: &Set, single: bool) -> SqlResult<RunningStatement> {
-        match set {
-            Set::SingleAssignment { scope, variable, values, .. } => {
-                let local = matches!(scope, Some(sqlparser::ast::ContextModifier::Local));
-                self.set_one(&setting_name(variable), values, (local, single))?;
-            }
-            Set::SetTimeZone { local, value } => {
-                self.set_one("TimeZone", std::slice::from_ref(value), (*local, single))?
-            }
-            Set::SetNames { charset_name, .. } => {
-                self.assign("client_encoding", Some(charset_name.value.as_str()), false)?;
-            }
-            Set::SetTransaction { modes, session: false, snapshot: None } => {
-                if self.transaction.status() == TransactionStatus::Idle {
-                    let message = "SET TRANSACTION can only be used in transaction blocks";
-                    let warning = SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message);
-                    self.notices.push(warning);
-                } else {
-                    self.set_modes(modes)?;
-                }
-            }
-            Set::SetTransaction { modes, session: true, .. } => {
-                for mode in modes {
-                    let (name, value) = match mode {
-                        TransactionMode::AccessMode(TransactionAccessMode::ReadOnly) => {
-                            ("default_transaction_read_only", "on")
-                        }
-                        TransactionMode::AccessMode(_) => ("default_transaction_read_only", "off"),
-                        TransactionMode::IsolationLevel(level) => {
-                            ("default_transaction_isolation", Isolation::named(level_name(level))?.name())
-                        }
-                    };
-                    self.assign(name, Some(value), false)?;
-                }
-            }
-            _ => return Err(SqlError::unsupported("this form of SET")),
+    /// Runs SET TRANSACTION, or with `of_session` SET SESSION CHARACTERISTICS.
+    fn set_characteristics(&mut self, modes: &[TransactionMode], of_session: bool) -> SqlResult<()> {
+        if of_session {
+            return modes.iter().try_for_each(|mode| {
+                let (name, value) = match mode {
+                    TransactionMode::AccessMode(TransactionAccessMode::ReadOnly) => {
+                        ("default_transaction_read_only", "on")
+                    }
+                    TransactionMode::AccessMode(_) => ("default_transaction_read_only", "off"),
+                    TransactionMode::IsolationLevel(level) => ("default_transaction_isolation", level_name(level)),
+                };
+                self.assign(name, Some(value), false)
+            });
         }
-        Ok(RunningStatement::done("SET"))
+        if self.transaction.status() != TransactionStatus::Idle {
+            return self.set_modes(modes);
+        }
+        let message = "SET TRANSACTION can only be used in transaction blocks";
+        self.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+        Ok(())
     }
 
-    /// Runs SET for one setting. With `local` it is SET LOCAL, whose effect ends with the transaction.
-    fn set_one(&mut self, name: &str, values: &[Expr], (local, single): (bool, bool)) -> SqlResult<()> {
-        if local && !self.admits_local(single)? {
+    /// Runs SET or RESET. `single` means that it is alone in its message and outside of a transaction.
+    pub(super) fn set(&mut self, set: &SetStatement, single: bool) -> SqlResult<()> {
+        if !single {
+            // Open the implicit transaction, so that the change is rolled back if a later statement fails.
+            self.open(false)?;
+        }
+        if set.local && !self.admits_local(single)? {
             return Ok(());
         }
-        let mut words: Vec<String> = values.iter().map(setting_text).collect::<SqlResult<_>>()?;
-        if name.eq_ignore_ascii_case(SEARCH_PATH) {
-            words.iter_mut().for_each(|word| *word = quoted(word));
+        match (set.assignment.name.as_deref(), set.assignment.value.as_deref()) {
+            (Some(name), Some(value)) if is_transaction_mode(name) => {
+                self.set_transaction_mode(name, value, self.in_block())
+            }
+            (Some(name), value) => self.assign(name, value, set.local),
+            (None, _) => {
+                self.reset_all();
+                Ok(())
+            }
         }
-        let is_default = matches!(values, [Expr::Identifier(word)] if word.quote_style.is_none()
-            && (word.value.eq_ignore_ascii_case("default")
-                || (name.eq_ignore_ascii_case("timezone") && word.value.eq_ignore_ascii_case("local"))));
-        if is_transaction_mode(name) && !is_default {
-            return self.set_transaction_mode(name, &words.join(" "), self.in_block());
-        }
-        self.assign(name, Some(&*words.join(", ")).filter(|_| !is_default), local)
     }
 
     /// Validates the value of a setting that is a mode of the transaction, such as `transaction_isolation`. With
@@ -783,33 +760,6 @@ fn level_name(level: &TransactionIsolationLevel) -> &'static str {
     }
 }
 
-/// Returns the name of a setting in SET or RESET, without the quotes of its parts.
-fn setting_name(name: &ObjectName) -> String {
-    Vec::from_iter(name.0.iter().filter_map(|part| part.as_ident()).map(folded)).join(".")
-}
-
-/// Converts a value in a SET statement, such as a word, a string or a number, to the setting's text.
-fn setting_text(expr: &Expr) -> SqlResult<String> {
-    Ok(match expr {
-        Expr::Identifier(word) => folded(word),
-        Expr::Value(value) => match &value.value {
-            Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) => text.clone(),
-            Value::Number(digits, _) => digits.clone(),
-            Value::Boolean(truth) => truth.to_string(),
-            Value::DollarQuotedString(text) => text.value.clone(),
-            other => return Err(SqlError::syntax(format!("syntax error at or near \"{other}\""))),
-        },
-        Expr::UnaryOp { op: UnaryOperator::Minus, expr } => format!("-{}", setting_text(expr)?),
-        // An interval, as in SET TIME ZONE INTERVAL '2' HOUR, which becomes `INTERVAL '2:00'`.
-        Expr::Interval(interval) => {
-            let text = setting_text(&interval.value)?;
-            let is_hours = interval.leading_field == Some(DateTimeField::Hour) && !text.contains(':');
-            format!("INTERVAL '{text}{}'", if is_hours { ":00" } else { "" })
-        }
-        other => other.to_string(),
-    })
-}
-
 /// Returns the result columns of a SHOW statement; `None` for any other statement.
 pub(super) fn command_fields(statement: &Statement) -> Option<Arc<[Field]>> {
     match statement {
@@ -830,6 +780,8 @@ fn show_name(variable: &[Ident]) -> String {
     match words.join(" ").as_str() {
         "transaction isolation level" => "transaction_isolation".to_owned(),
         "time zone" => "timezone".to_owned(),
+        // sqlparser drops the SESSION of SHOW SESSION AUTHORIZATION.
+        "authorization" => SESSION_AUTHORIZATION.to_owned(),
         _ => words.join("."),
     }
 }

@@ -134,7 +134,9 @@ impl Session {
         single: bool,
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            if !matches!(portal.plan.kind, PlanKind::Empty | PlanKind::Command(_) | PlanKind::Prepare(_)) {
+            if !matches!(portal.plan.kind, PlanKind::Empty | PlanKind::Command(_) | PlanKind::Prepare(_))
+                && portal.prepared.utility.as_ref().is_none_or(|statement| statement.needs_thread())
+            {
                 thread::enter().await?;
             }
             let sql = &portal.prepared.sql;

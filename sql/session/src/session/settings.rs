@@ -41,6 +41,8 @@ enum Kind {
     OneOf(&'static [&'static str]),
     /// Only the default value is supported. Setting another one fails with 0A000.
     DefaultOnly,
+    /// A name of the locale "C". Setting another locale fails with 0A000.
+    CLocale,
     /// An integer within these bounds.
     Integer(i32, i32),
     /// A duration with an optional unit; the default unit is milliseconds.
@@ -140,6 +142,7 @@ const ROWS: &[Row] = &[
     row("tcp_keepalives_count", "0", Kind::Free, false),
     row("tcp_user_timeout", "0", Kind::Free, false),
     row("default_with_oids", "off", Kind::DefaultOnly, false),
+    row("ssl_renegotiation_limit", "0", Kind::Integer(0, 0), false),
     row("array_nulls", "on", Kind::DefaultOnly, false),
     row("transform_null_equals", "off", Kind::DefaultOnly, false),
     row("quote_all_identifiers", "off", Kind::DefaultOnly, false),
@@ -147,9 +150,9 @@ const ROWS: &[Row] = &[
     row("timezone_abbreviations", "Default", Kind::DefaultOnly, false),
     row("xmlbinary", "base64", Kind::DefaultOnly, false),
     row("gin_fuzzy_search_limit", "0", Kind::DefaultOnly, false),
-    row("lc_monetary", "C", Kind::DefaultOnly, false),
-    row("lc_numeric", "C", Kind::DefaultOnly, false),
-    row("lc_time", "C", Kind::DefaultOnly, false),
+    row("lc_monetary", "C", Kind::CLocale, false),
+    row("lc_numeric", "C", Kind::CLocale, false),
+    row("lc_time", "C", Kind::CLocale, false),
     row(READ_FROM, "leader", Kind::OneOf(&["leader", "nearest"]), false),
     row(COLUMNAR, "auto", Kind::OneOf(&["auto", "force", "off"]), false),
     row("plan_cache_mode", "auto", Kind::OneOf(&["auto", "force_generic_plan", "force_custom_plan"]), false),
@@ -515,8 +518,8 @@ impl Settings {
             (idle.name, self.values.own.get(idle.name).map_or(idle.default, String::as_str))
         };
         let mut all: Vec<_> = rows.chain(ignored_settings::all().iter().map(idle)).collect();
-        // PostgreSQL accepts this setting for the sake of old dumps, but hides it from SHOW ALL.
-        all.retain(|(name, _)| *name != "default_with_oids");
+        // PostgreSQL accepts these settings for the sake of old dumps and drivers, but hides them from SHOW ALL.
+        all.retain(|(name, _)| !matches!(*name, "default_with_oids" | "ssl_renegotiation_limit"));
         all.sort_by_key(|(name, _)| name.to_lowercase());
         all.into_iter()
     }
@@ -728,7 +731,8 @@ impl Settings {
         Ok(match row.kind {
             Kind::Fixed => return Err(unchangeable(row.name)),
             Kind::Free => value.to_owned(),
-            Kind::DefaultOnly => {
+            Kind::CLocale if ["C", "POSIX", "C.UTF-8", "C.utf8"].contains(&value) => value.to_owned(),
+            Kind::DefaultOnly | Kind::CLocale => {
                 let is_same = |on| ignored_settings::switch(row.default) == Some(on);
                 if !value.eq_ignore_ascii_case(row.default) && !ignored_settings::switch(value).is_some_and(is_same) {
                     return Err(SqlError::unsupported(format!("{} = {value}", row.name)));
@@ -866,17 +870,18 @@ fn timeout(value: &str) -> Option<Duration> {
 /// Parses a duration such as `250`, `250ms`, `2s`, `1min`, `1h` or `1d` into milliseconds.
 pub(super) fn duration(value: &str) -> Option<u64> {
     let value = value.trim();
-    let digits = value.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(value.len());
-    let number: f64 = value[..digits].parse().ok()?;
-    let unit = match value[digits..].trim() {
-        "" | "ms" => 1u32,
-        "s" => 1000,
-        "min" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
+    let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
+    let number = digits.trim_end().parse::<f64>().ok().filter(|number| *number >= 0.0)?;
+    let unit = match &value[digits.len()..] {
+        "us" => 0.001,
+        "" | "ms" => 1.0,
+        "s" => 1000.0,
+        "min" => 60_000.0,
+        "h" => 3_600_000.0,
+        "d" => 86_400_000.0,
         _ => return None,
     };
-    Some((number * f64::from(unit)).round_ties_even()).filter(|ms| *ms <= f64::from(i32::MAX)).map(|ms| ms as u64)
+    Some((number * unit).round_ties_even()).filter(|ms| *ms <= f64::from(i32::MAX)).map(|ms| ms as u64)
 }
 
 #[cfg(test)]

@@ -101,6 +101,8 @@ fn statement(parsed: &str, sql: &str) -> SqlResult<Command> {
     let mut one = match (statements.next(), statements.next()) {
         (None, _) => return Ok(Command::Empty),
         (Some(ast::Statement::Query(query)), None) if has_into(&query.body) => return by_grammar(sql),
+        (Some(set @ ast::Statement::Set(ast::Set::SetTransaction { .. })), None) => set,
+        (Some(ast::Statement::Set(_) | ast::Statement::Reset(_)), None) => return by_grammar(sql),
         (Some(one), None) => one,
         (Some(_), Some(_)) => return Err(several_commands()),
     };

@@ -12,7 +12,10 @@ use rupg_catalog::Function;
 use rupg_sql::nodes::{CommonTableExpr, List, Node, RangeVar, ResTarget, SelectStmt, WithClause};
 
 use self::scope::{RowVariable, Scope, is_star, strings};
-use super::{computed_fields, conflict_defaults, function_alias, row_expansion, row_lists, set_values, text_casts};
+use super::{
+    computed_fields, conflict_defaults, function_alias, row_expansion, row_lists, set_values, standard_domains,
+    text_casts,
+};
 use crate::{
     ParsedStatement, Result,
     parse::{
@@ -75,6 +78,7 @@ fn queries(statement: &mut Node) -> Vec<&mut Node> {
 /// - a function in FROM;
 /// - `row.*` or a function call in VALUES;
 /// - DEFAULT in ON CONFLICT DO UPDATE;
+/// - a cast to a domain of `information_schema`;
 /// - the name of a function that takes a row.
 ///
 /// In a function body, `variable.*` may need editing too; the caller must check that.
@@ -88,6 +92,7 @@ pub(crate) fn has_candidates(statement: &mut Node, env: &dyn Env) -> bool {
                 Node::InsertStmt(insert) => {
                     !conflict_defaults::assignments(insert).is_empty() || set_values::has_call(insert)
                 }
+                Node::TypeCast(cast) => standard_domains::base_type(cast).is_some(),
                 other => matches!(other, Node::RangeFunction(_)),
             };
         });
@@ -181,6 +186,7 @@ impl Walk<'_> {
             Node::UpdateStmt(it) => self.write(it.withClause.take(), it.relation.take(), take(&mut it.fromClause)),
             Node::DeleteStmt(it) => self.write(it.withClause.take(), it.relation.take(), take(&mut it.usingClause)),
             Node::MergeStmt(it) => self.write(it.withClause.take(), it.relation.take(), vec![it.sourceRelation.take()]),
+            Node::TypeCast(cast) => standard_domains::correct(cast, &self.tokens, &mut self.edits),
             Node::MergeWhenClause(clause) => self.values(vec![take(&mut clause.values)], false),
             _ => {}
         }

@@ -41,7 +41,8 @@ pub(super) fn read(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> C
 
 fn dispatch(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
     type Reader = fn(&pg::ParsedStatement) -> pg::Result<Option<Arc<dyn UtilityStatement>>>;
-    const READERS: [Reader; 7] = [
+    const READERS: [Reader; 8] = [
+        |parsed| Ok(pg::settings::SetStatement::of(parsed)?.map(shared)),
         |parsed| Ok(pg::settings::FromCurrent::of(parsed).map(shared)),
         |parsed| Ok(pg::ddl::DropOfNothing::of(parsed).map(shared)),
         |parsed| Ok(pg::settings::TransactionModes::of(parsed).map(shared)),
@@ -111,7 +112,6 @@ impl UtilityStatement for pg::settings::FromCurrent {
                 ClassifiedStatement::Command(Command::Define(tag)) => {
                     session.schema_change(SchemaStatement::Define(&sql, tag), single).await
                 }
-                ClassifiedStatement::Command(Command::Sql(set)) => Box::pin(session.command(&set, single)).await,
                 ClassifiedStatement::Command(_) => Err(SqlError::unsupported("this form of SET … FROM CURRENT")),
             }
         })

@@ -19,7 +19,7 @@ use futures::future::BoxFuture;
 use pg::{
     ddl::SetConstraints,
     domains::AlterDomain,
-    settings::{Assignment, SetRole},
+    settings::{Assignment, SetStatement},
 };
 
 use super::{
@@ -41,6 +41,10 @@ pub trait UtilityStatement: fmt::Debug + Send + Sync {
     /// statement is retried from its start after a conflict.
     fn has_steps(&self) -> bool {
         false
+    }
+    /// Returns whether the statement may compute or block, and so must run on the session's own thread.
+    fn needs_thread(&self) -> bool {
+        true
     }
     /// Returns whether `$n` in the statement is a parameter of what it defines, such as a function.
     fn has_own_parameters(&self) -> bool {
@@ -66,10 +70,16 @@ type Reader = fn(&str, &str) -> SqlResult<Option<Arc<dyn UtilityStatement>>>;
 /// The parsers of utility statements, each with the first keywords that it handles.
 const READERS: [(&[&str], Reader); 4] = [
     (&["PREPARE", "COMMIT", "ROLLBACK"], two_phase::read),
-    (&["SET", "RESET"], |sql, _| Ok(SetRole::parse(sql).map(shared))),
+    (&["SET", "RESET"], read_set),
     (&["VACUUM", "ANALYZE", "ANALYSE", "CLUSTER", "CHECKPOINT"], maintenance::read),
     (&["REINDEX"], reindex::read),
 ];
+
+/// Reads SET and RESET by PostgreSQL's grammar. Errors are left to [`parse_one`], which also knows AS OF SYSTEM TIME.
+fn read_set(sql: &str, _: &str) -> SqlResult<Option<Arc<dyn UtilityStatement>>> {
+    let parsed = pg::parse(sql).unwrap_or_default();
+    Ok(if let [one] = &parsed[..] { SetStatement::of(one).ok().flatten().map(shared) } else { None })
+}
 
 fn shared<T: UtilityStatement + 'static>(statement: T) -> Arc<dyn UtilityStatement> {
     Arc::new(statement)
@@ -157,19 +167,14 @@ impl UtilityStatement for AlterDomain {
     }
 }
 
-impl UtilityStatement for SetRole {
+impl UtilityStatement for SetStatement {
+    fn needs_thread(&self) -> bool {
+        false
+    }
     fn log_class(&self) -> LogClass {
         LogClass::All
     }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move {
-            if !single {
-                session.open(false)?;
-            }
-            if !self.local || session.admits_local(single)? {
-                session.assign(&self.setting, self.role.as_deref(), self.local)?;
-            }
-            Ok(RunningStatement::done(self.tag))
-        })
+        Box::pin(async move { session.set(self, single).map(|()| RunningStatement::done(self.tag)) })
     }
 }
