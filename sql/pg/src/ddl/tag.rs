@@ -118,7 +118,14 @@ pub(super) fn of_definition(node: &Node) -> Result<Option<&'static str>> {
         Node::AlterTableMoveAllStmt(_) => Some("ALTER … ALL IN TABLESPACE"),
         Node::AlterDatabaseRefreshCollStmt(_) => Some("ALTER DATABASE … REFRESH COLLATION VERSION"),
         Node::ImportForeignSchemaStmt(_) => Some("IMPORT FOREIGN SCHEMA"),
-        Node::SecLabelStmt(_) => Some("SECURITY LABEL"),
+        // Labels belong to providers, which are modules in C. PostgreSQL has none by default either.
+        Node::SecLabelStmt(label) => {
+            let message = match label.provider.as_deref() {
+                Some(provider) => format!("security label provider \"{provider}\" is not loaded"),
+                None => "no security label providers have been loaded".to_owned(),
+            };
+            return Err(rupg_common::Error::new(rupg_common::SqlState::INVALID_PARAMETER_VALUE, message));
+        }
         Node::LoadStmt(_) => Some("LOAD"),
         _ => tag(UNSUPPORTED),
     };
