@@ -3,8 +3,8 @@
 use rupg_common::Result;
 
 use super::{
-    library::{Focus, Object},
     document::{Kind, Tree},
+    library::{Focus, Object},
     syntax::{Axis, Expr, Step},
 };
 use crate::functions::interrupt;
@@ -41,7 +41,8 @@ impl Focus<'_> {
             return Ok(Object::Boolean(if decides { left.boolean() } else { self.evaluate(right)?.boolean() }));
         }
         let right = self.evaluate(right)?;
-        let arithmetic = |compute: fn(f64, f64) -> f64| Object::Number(compute(left.number(self.tree), right.number(self.tree)));
+        let arithmetic =
+            |compute: fn(f64, f64) -> f64| Object::Number(compute(left.number(self.tree), right.number(self.tree)));
         Ok(match operator {
             "|" => Object::Nodes(in_document_order([left.nodes()?, right.nodes()?].concat())),
             "+" => arithmetic(|a, b| a + b),
@@ -132,7 +133,8 @@ fn in_document_order(mut nodes: Vec<usize>) -> Vec<usize> {
 fn along(tree: &Tree, axis: Axis, node: usize) -> Vec<usize> {
     let is_content = |at: &usize| tree.nodes[*at].kind != Kind::Attribute;
     let (parent, end) = (tree.nodes[node].parent, tree.nodes[node].end);
-    let siblings = || parent.filter(|_| is_content(&node)).into_iter().flat_map(|up| tree.members(up)).filter(is_content);
+    let siblings =
+        || parent.filter(|_| is_content(&node)).into_iter().flat_map(|up| tree.members(up)).filter(is_content);
     match axis {
         Axis::Itself => vec![node],
         Axis::Parent => parent.into_iter().collect(),
