@@ -41,19 +41,13 @@ fn spoken_kind(word: &str) -> Option<ObjectKind> {
         }
         "regoper" | "regoperator" => Some(ObjectKind::Operator),
         "regnamespace" => Some(ObjectKind::Schema),
+        "regcollation" => Some(ObjectKind::Collation),
         _ => None,
     }
 }
 
 /// The kinds of objects that text search functions look up at run time.
 pub(crate) const TEXT_SEARCH: [ObjectKind; 2] = [ObjectKind::TextSearchConfiguration, ObjectKind::TextSearchDictionary];
-
-/// Returns whether an SQL word may name a function, a type or a table that looks up text search objects at run time.
-fn is_text_search(word: &str) -> bool {
-    ["tsvector", "tsquery", "regconfig", "regdictionary", "_ts_"].iter().any(|part| word.contains(part))
-        || word.starts_with("ts_")
-        || word == "unaccent"
-}
 
 /// Collects the parts of a catalog snapshot that a statement needs.
 struct RequestedObjects<'a> {
@@ -73,6 +67,8 @@ struct RequestedObjects<'a> {
     writes: bool,
     /// Whether the statement may refer to any relation without naming it, for example through `regclass`.
     speaks: bool,
+    /// Whether the statement may look up any collation through `regcollation`.
+    names_collations: bool,
     /// Whether the SQL analyser also needs the tables' CHECK constraints and indexes that call functions. True for DDL.
     constraints: bool,
     /// Whether the statement will be executed, and not only analysed. If so, the bodies of functions are needed too.
@@ -85,7 +81,7 @@ struct RequestedObjects<'a> {
 /// statement may reference.
 pub fn of(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut wanted = RequestedObjects::new(sql, snapshot);
-    wanted.casts();
+    wanted.unnamed();
     wanted.follow();
     wanted.names()
 }
@@ -110,7 +106,7 @@ pub fn for_routines(
 ) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut wanted = RequestedObjects { texts: texts.to_vec(), ..RequestedObjects::new("", snapshot) };
     callers.object_ids().into_iter().for_each(|id| wanted.by_id(id));
-    wanted.casts();
+    wanted.unnamed();
     // Also add the tables of the catalog `callers`. A function argument, or a trigger's OLD and NEW, may have the row
     // type of such a table.
     callers.tables().filter_map(|oid| snapshot.by_id(pg::oids::id_of(oid)?)).for_each(|table| wanted.one(table));
@@ -230,7 +226,7 @@ pub fn for_expression(text: &str, owner: u32, snapshot: &CatalogSnapshot) -> Sql
     let mut wanted = RequestedObjects { runs: false, ..RequestedObjects::new(text, snapshot) };
     snapshot.by_id(owner).into_iter().for_each(|table| wanted.one(table));
     wanted.by_id(owner);
-    wanted.casts();
+    wanted.unnamed();
     wanted.follow();
     wanted.names()
 }
@@ -246,7 +242,7 @@ pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<An
     // In a COMMENT statement, the quoted comment text references no objects, so do not search it for names.
     let text = sql.split_once('\'').filter(|(head, _)| is_comment(sql) && head.matches('"').count() % 2 == 0);
     let mut wanted = RequestedObjects::defining(text.map_or(sql, |(head, _)| head), snapshot);
-    wanted.casts();
+    wanted.unnamed();
     wanted.follow();
     wanted.names()
 }
@@ -260,7 +256,7 @@ pub fn for_change(statement: &pg::ParsedStatement, snapshot: &CatalogSnapshot) -
     let named = named.filter(|object| object.kind != ObjectKind::Schema && names_object(text, &words, object));
     let changed = with_users(named.map(|object| object.id), snapshot);
     changed.iter().for_each(|id| wanted.by_id(*id));
-    wanted.casts();
+    wanted.unnamed();
     wanted.sequences.extend(changed.iter().filter(|id| snapshot.sequence(**id).is_some()));
     changed.iter().flat_map(|id| tables_using(snapshot, *id)).for_each(|table| wanted.table(table));
     wanted.follow();
@@ -316,6 +312,7 @@ impl<'a> RequestedObjects<'a> {
             texts: vec![sql.to_owned()],
             writes: false,
             speaks: false,
+            names_collations: false,
             constraints: false,
             runs: true,
             dynamic: true,
@@ -334,9 +331,12 @@ impl<'a> RequestedObjects<'a> {
         }
     }
 
-    /// Adds all casts, because a statement uses them without naming them.
-    fn casts(&mut self) {
-        self.snapshot.of_kind(ObjectKind::Cast).for_each(|cast| self.object(cast));
+    /// Adds the objects that a statement can use without naming them: casts, and text search objects, which a setting or
+    /// a column may name.
+    fn unnamed(&mut self) {
+        let snapshot = self.snapshot;
+        let all = TEXT_SEARCH.into_iter().chain([ObjectKind::Cast]).flat_map(|kind| snapshot.of_kind(kind));
+        all.for_each(|object| self.object(object));
     }
 
     /// Collects the objects, such as views, that depend on any table collected so far.
@@ -430,6 +430,7 @@ impl<'a> RequestedObjects<'a> {
         // calls them may refer to any relation.
         self.speaks |= words.iter().any(|word| word.starts_with("pg_") && word.ends_with("_size"));
         self.speaks |= words.iter().any(|word| word.starts_with("pg_partition_"));
+        self.names_collations |= words.iter().any(|word| spoken_kind(word) == Some(ObjectKind::Collation));
         if words.contains(cluster::FLAREDB) {
             let views = words
                 .iter()
@@ -469,10 +470,6 @@ impl<'a> RequestedObjects<'a> {
         }
         let spoken = words.iter().filter_map(|word| spoken_kind(word)).flat_map(|kind| snapshot.of_kind(kind));
         spoken.for_each(|object| self.object(object));
-        let mut text_search = TEXT_SEARCH.into_iter().flat_map(|kind| snapshot.of_kind(kind)).peekable();
-        if text_search.peek().is_some() && (text.contains("@@") || words.iter().any(|word| is_text_search(word))) {
-            text_search.for_each(|object| self.object(object));
-        }
     }
 
     /// Collects the triggers and rules of all tables and views collected so far.
@@ -524,6 +521,7 @@ impl<'a> RequestedObjects<'a> {
             system: self.system.clone(),
             constraints: self.constraints,
             default_collation: snapshot.default_collation(),
+            names_collations: self.names_collations && self.runs,
             relations: None,
         };
         let own = analyzer_cache::of(sources(), || self.make())?;
@@ -568,6 +566,9 @@ impl<'a> RequestedObjects<'a> {
         self.tables.values().try_for_each(|table| making.table(table))?;
         self.objects.values().try_for_each(|object| making.object(object))?;
         self.omitted_partitions().into_iter().try_for_each(|id| making.names.detach(id))?;
+        if self.names_collations && self.runs {
+            making.names.add_collation_names()?;
+        }
         Ok(making.names.finish()?)
     }
 }
@@ -798,8 +799,16 @@ pub fn add(names: &mut AnalyzerCatalog, table: &TableDescriptor, snapshot: &Cata
     for (index, _) in table.exclusions() {
         names.add_exclusion(table.id, oids::of(index.id), &index.name)?;
     }
-    for (number, at) in (1..).zip(&visible) {
-        let column = &table.columns[*at];
+    add_owned_sequences(names, table, snapshot)
+}
+
+/// Records which sequences the columns of a table own.
+fn add_owned_sequences(
+    names: &mut AnalyzerCatalog,
+    table: &TableDescriptor,
+    snapshot: &CatalogSnapshot,
+) -> SqlResult<()> {
+    for (number, (_, column)) in (1..).zip(table.visible()) {
         let drawn = column.sequence.and_then(|id| snapshot.sequence(id));
         let is_own = |owner: Owner| (owner.table, owner.column) == (table.id, column.id);
         if let Some(own) = drawn.filter(|sequence| sequence.owner.is_some_and(is_own)) {

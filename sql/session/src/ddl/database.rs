@@ -85,6 +85,11 @@ pub async fn run(
             }
             Err(error) => Err(error),
         },
+        // There is nothing to refresh, because each index records the version of its keys.
+        DatabaseStatement::RefreshVersion { name } => {
+            let notice = SqlError::notice(Severity::Notice, SqlState::SUCCESS, "version has not changed");
+            pending.catalog.database(name).map(|_| vec![notice])
+        }
         DatabaseStatement::Comment { name, text } => {
             comment(pending, pending.catalog.database(name)?.id, text);
             Ok(Vec::new())
@@ -121,6 +126,16 @@ fn mark_template(pending: &mut PendingDdl, database: &Database, is_template: boo
         pending.put_object(Arc::new(new));
     }
     Ok(())
+}
+
+/// Returns the marks of a new database.
+async fn marks(gateway: &Gateway, is_template: bool) -> SqlResult<Vec<String>> {
+    let version = gateway.config().pd.cluster_version().await?;
+    let marks = [
+        (catalog::database::IS_TEMPLATE, is_template),
+        (catalog::database::OWN_ADVISORY_LOCKS, version.allows(proto::version::Feature::ExtendedObjects)),
+    ];
+    Ok(marks.into_iter().filter(|(_, is_set)| *is_set).map(|(mark, _)| mark.to_owned()).collect())
 }
 
 /// Sets a database's comment. An empty text removes it.
