@@ -24,9 +24,11 @@ type Model = BTreeMap<i64, i64>;
 
 /// Asserts that a search from `from` finds the nearest rows of the model, among those whose id `divisor` divides.
 async fn check(client: &Client, model: &Model, from: i64, divisor: i64) {
-    let search = format!("SELECT v <-> '[{from},0]' AS d FROM t WHERE id % {divisor} + 0 * random() = 0 ORDER BY d LIMIT 4");
+    let search =
+        format!("SELECT v <-> '[{from},0]' AS d FROM t WHERE id % {divisor} + 0 * random() = 0 ORDER BY d LIMIT 4");
     let found = rows(client, &format!("SELECT string_agg(round(d)::text, ' ') FROM ({search}) AS found")).await;
-    let mut distances = Vec::from_iter(model.iter().filter(|(id, _)| *id % divisor == 0).map(|(_, at)| (at - from).abs()));
+    let mut distances =
+        Vec::from_iter(model.iter().filter(|(id, _)| *id % divisor == 0).map(|(_, at)| (at - from).abs()));
     distances.sort_unstable();
     assert_eq!(found, Vec::from_iter(distances.iter().take(4).map(i64::to_string)).join(" "), "{search}");
 }
@@ -41,11 +43,13 @@ struct Workload {
 impl Workload {
     /// Runs transactions that write one row. Searches at its old and its new position, before and after they end.
     async fn run(&mut self, cluster: &Cluster) {
-        let (writer, reader) = (cluster.nodes()[0].connect().await.unwrap(), cluster.nodes()[1].connect().await.unwrap());
+        let (writer, reader) =
+            (cluster.nodes()[0].connect().await.unwrap(), cluster.nodes()[1].connect().await.unwrap());
         for step in 0..8 {
             let (id, to) = (self.random.random_range(1..ROWS + ROWS / 3), self.random.random_range(0..LENGTH));
             let mut own = self.model.clone();
-            let upsert = format!("INSERT INTO t VALUES ({id}, '[{to},0]') ON CONFLICT (id) DO UPDATE SET v = excluded.v");
+            let upsert =
+                format!("INSERT INTO t VALUES ({id}, '[{to},0]') ON CONFLICT (id) DO UPDATE SET v = excluded.v");
             let (write, from) = match step % 3 {
                 0 => (format!("DELETE FROM t WHERE id = {id}"), own.remove(&id)),
                 _ => (upsert, own.insert(id, to)),
