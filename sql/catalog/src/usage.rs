@@ -16,6 +16,8 @@ pub fn tables_using(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = 
     let names = object.into_iter().flat_map(|object| object.others.iter().chain([&object.name]));
     let names = names.chain(catalog.by_id(id).map(|table| &table.name));
     let names = Vec::from_iter(names.map(|name| format!(".{}", quoted(name))));
+    // An index does not name the default operator class of a key.
+    let method = object.filter(|object| object.kind == ObjectKind::OperatorClass).map(|class| class.access_method());
     catalog.tables().filter(move |table| {
         let is_typed = table.columns.iter().any(|column| {
             let oid = column.column_type.pg_type.oid();
@@ -24,6 +26,7 @@ pub fn tables_using(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = 
         let mut texts =
             table.expressions().chain(table.expression_indexes.iter().map(|index| index.definition.as_str()));
         is_typed
+            || method.is_some_and(|method| table.expression_indexes.iter().any(|index| index.method() == method))
             || table.collation_ids().any(|own| own == id)
             || table.family.callable.named().contains(&id)
             || texts.any(|text| names.iter().any(|name| text.contains(name)))
