@@ -17,6 +17,8 @@ use crate::{
 
 /// The access methods that support exclusion constraints, with their oids in `pg_am`.
 pub const METHODS: [(&str, u32); 4] = [("btree", 403), ("hash", 405), ("gist", 783), ("spgist", 4000)];
+/// The other built-in access methods of indexes, with their oids in `pg_am`.
+const OTHER_METHODS: [(&str, u32); 2] = [("gin", 2742), ("brin", 3580)];
 /// The oid of the schema `pg_catalog`.
 const PG_CATALOG: u32 = 11;
 
@@ -58,7 +60,7 @@ pub fn input_types(of: u32) -> Vec<u32> {
 }
 
 fn classes_of(method: &str) -> impl Iterator<Item = &'static OpclassRow> + use<> {
-    let method = METHODS.iter().find(|(name, _)| *name == method).map(|(_, oid)| *oid);
+    let method = METHODS.iter().chain(&OTHER_METHODS).find(|(name, _)| *name == method).map(|(_, oid)| *oid);
     builtin::opclasses().iter().filter(move |class| Some(class.method) == method)
 }
 
@@ -135,13 +137,12 @@ impl Element<'_> {
             return if has_equality && name == "=" { Ok(false) } else { Err(not_yet(&what)) };
         }
         if let Some(class) = &self.extension {
-            self.check_input(&class.name, class.input)?;
+            check_input(&class.name, class.input, self.of)?;
             let operator = self.commutative_operator()?;
             let is_member = matches!(name.as_str(), "=" | "<>");
             return if is_member { Ok(class.is_default) } else { Err(outside_family(operator, &class.name)) };
         }
-        let class = self.builtin_class()?;
-        self.check_input(class.name, class.intype)?;
+        let class = builtin_class(method, self.class, self.of)?;
         let operator = self.commutative_operator()?;
         if !builtin::amops_of_operator(operator.oid()).any(|own| own.family == class.family && own.purpose == b's') {
             let family = builtin::named_by_oid(Named::Opfamily, class.family).map_or(class.name, |row| row.name);
@@ -149,31 +150,6 @@ impl Element<'_> {
         }
         // PostgreSQL 15 has no default GiST class for network addresses, unlike the rupg library.
         Ok(class.default && !(method == "gist" && class.intype == oid::INET))
-    }
-
-    fn builtin_class(&self) -> Result<&'static OpclassRow> {
-        let undefined = |problem: String| {
-            Error::new(SqlState::UNDEFINED_OBJECT, format!("{problem} for access method \"{}\"", self.method))
-        };
-        match self.class {
-            Some(named) => classes_of(self.method)
-                .find(|class| class.name == named.name && is_built_in(named))
-                .ok_or_else(|| undefined(format!("operator class \"{}\" does not exist", named.shown()))),
-            None => default_class(self.method, self.of).ok_or_else(|| {
-                undefined(format!("data type {} has no default operator class", types::shown(self.of))).with_hint(
-                    "You must specify an operator class for the index or define a default operator class for the data \
-                     type.",
-                )
-            }),
-        }
-    }
-
-    fn check_input(&self, class: &str, input: u32) -> Result<()> {
-        if input_types(self.of).contains(&input) {
-            return Ok(());
-        }
-        let message = format!("operator class \"{class}\" does not accept data type {}", types::shown(self.of));
-        Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
     }
 
     fn commutative_operator(&self) -> Result<Operator> {
@@ -193,6 +169,39 @@ impl Element<'_> {
         }
         Ok(found)
     }
+}
+
+/// Checks an operator class that an index names for a key of the type `of`, and that no extension has created. Fails
+/// with 42704 if the access method has no such class, and with 42804 if the class is for another type.
+pub fn check_builtin_class(method: &str, class: &RelationName, of: u32) -> Result<()> {
+    builtin_class(method, Some(class), of).map(drop)
+}
+
+/// Returns the built-in operator class with this name, or without a name the default one for the type `of`.
+fn builtin_class(method: &str, name: Option<&RelationName>, of: u32) -> Result<&'static OpclassRow> {
+    let undefined =
+        |problem: String| Error::new(SqlState::UNDEFINED_OBJECT, format!("{problem} for access method \"{method}\""));
+    let class = match name {
+        Some(named) => classes_of(method)
+            .find(|class| class.name == named.name && is_built_in(named))
+            .ok_or_else(|| undefined(format!("operator class \"{}\" does not exist", named.shown())))?,
+        None => default_class(method, of).ok_or_else(|| {
+            undefined(format!("data type {} has no default operator class", types::shown(of))).with_hint(
+                "You must specify an operator class for the index or define a default operator class for the data \
+                 type.",
+            )
+        })?,
+    };
+    check_input(class.name, class.intype, of).map(|()| class)
+}
+
+/// Fails with 42804 unless an operator class for the type `input` accepts a key of the type `of`.
+fn check_input(class: &str, input: u32, of: u32) -> Result<()> {
+    if input_types(of).contains(&input) {
+        return Ok(());
+    }
+    let message = format!("operator class \"{class}\" does not accept data type {}", types::shown(of));
+    Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
 }
 
 fn is_built_in(name: &RelationName) -> bool {

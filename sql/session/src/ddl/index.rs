@@ -83,16 +83,32 @@ pub fn read_unique(key: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<U
     })
 }
 
-/// Returns the column name of an index key that is a plain column. An operator class is accepted if its name ends in
-/// `_ops`, but has no effect.
+/// Returns the column name of an index key that is a plain column.
 fn plain(key: &IndexKey) -> SqlResult<String> {
-    match &key.class {
-        Some(class) if !class.name.ends_with("_ops") => {
-            let message = format!("operator class \"{}\" does not exist for access method \"btree\"", class.shown());
-            Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message))
+    key.column().map(str::to_owned).ok_or_else(|| SqlError::internal("a plain index has an expression"))
+}
+
+/// Fails with 42704 for an unknown operator class, and with 42804 for one that does not accept its key's type. A key of
+/// an extension's type may name any class, because the extensions do not create all of theirs.
+fn check_classes(pending: &PendingDdl, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<()> {
+    let catalog = &pending.catalog;
+    for (key, class) in create.keys.iter().filter_map(|key| Some((key, key.class.as_ref()?))) {
+        let method = expression_index::access_method(catalog, create)?;
+        if catalog.operator_class(&method, class).is_some() {
+            continue;
         }
-        _ => key.column().map(str::to_owned).ok_or_else(|| SqlError::internal("a plain index has an expression")),
+        let of = match key.column() {
+            Some(name) => table.position(name).map(|at| table.columns[at].column_type),
+            None => {
+                let text = pending.bind(table, pg::binding::TextKind::Expression, &key.expr.text)?;
+                Some(table::expression::Expression::described(&text, table, catalog)?.0)
+            }
+        };
+        if let Some(of) = of.map(|of| of.pg_type.oid()).filter(|of| !pg::types::is_of_extension(*of)) {
+            pg::exclusion::check_builtin_class(&method, class, of)?;
+        }
     }
+    Ok(())
 }
 
 /// Returns the positions of the named key columns. `why` is inserted into the message of error 42703.
@@ -218,6 +234,7 @@ pub async fn create(
     if create.exclusion.is_some() {
         return Box::pin(super::exclusion::add(gateway, pending, &table, create, transaction)).await.map(|()| None);
     }
+    check_classes(pending, &table, create)?;
     let tuned = create.keys.iter().find(|key| create.method == "btree" && !key.class_parameters.is_empty());
     if let Some(class) = tuned.and_then(|key| key.class.as_ref()) {
         return Err(SqlError::new(
