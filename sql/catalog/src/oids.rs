@@ -202,7 +202,7 @@ pub fn relation(snapshot: &CatalogSnapshot, text: &str) -> SqlResult<u32> {
         [schema, name] | [_, schema, name] => (Some(schema.as_str()), name.as_str()),
         _ => return Err(SqlError::new(SqlState::INVALID_NAME, "invalid name syntax")),
     };
-    if schema.is_none_or(|schema| schema == "pg_catalog")
+    if snapshot.schema_of_relation(schema, name).is_none_or(|schema| schema == "pg_catalog")
         && let Some(relation) = pg::relations::named("pg_catalog", name)
     {
         return Ok(relation.oid);

@@ -123,6 +123,11 @@ impl SearchPathAndRole {
         let (before, behind) = self.path.split_at(self.temporary_at);
         before.iter().map(String::as_str).chain(temporary).chain(behind.iter().map(String::as_str))
     }
+    /// Returns those of [`Self::schemas`] that are searched before `pg_catalog`.
+    pub fn before_builtins(&self) -> impl Iterator<Item = &str> {
+        let has_temporary = !self.temporary.is_empty() && self.temporary_at <= self.builtins_at;
+        self.schemas().take(self.builtins_at + usize::from(has_temporary))
+    }
     /// Inserts `pg_catalog` into the list `schemas`, at the position that it has in the search path. Inserts nothing if
     /// that position is the front, because `pg_catalog` is implicitly searched first.
     pub fn with_builtins(&self, mut schemas: Vec<String>) -> Vec<String> {
@@ -271,10 +276,13 @@ impl CatalogSnapshot {
         self.resolve(name.schema.as_deref(), &name.name)
     }
     /// Returns the schema of a relation name: the given one, or the first on the search path with a relation of that
-    /// name.
-    fn schema_of_relation<'a>(&'a self, schema: Option<&'a str>, name: &str) -> Option<&'a str> {
+    /// name. Returns `None` if the name means a system table.
+    pub(crate) fn schema_of_relation<'a>(&'a self, schema: Option<&'a str>, name: &str) -> Option<&'a str> {
         match schema {
             Some(schema) => Some(self.searched.meant(schema)),
+            None if name.starts_with("pg_") && pg::relations::named(crate::name::PG_CATALOG, name).is_some() => {
+                self.searched.before_builtins().find(|schema| self.has_relation(schema, name))
+            }
             None => self.searched.schemas().find(|schema| self.has_relation(schema, name)),
         }
     }

@@ -26,12 +26,12 @@ use crate::{
 
 /// Returns the parse tree with its system tables redirected to their PostgreSQL 15 definitions, and the analyser
 /// catalog extended with those definitions.
-fn said(parsed: &ParsedStatement, names: Arc<AnalyzerCatalog>) -> Result<(Cow<'_, Node>, Arc<AnalyzerCatalog>)> {
+fn said<'a>(parsed: &'a ParsedStatement, names: Arc<AnalyzerCatalog>, path: &[String]) -> Result<(Cow<'a, Node>, Arc<AnalyzerCatalog>)> {
     if !parsed.text().to_ascii_lowercase().contains("pg_") {
         return Ok((Cow::Borrowed(&parsed.node), names));
     }
     let mut node = parsed.node.clone();
-    let names = system::put_into_text(&mut node, names)?;
+    let names = system::put_into_text(&mut node, names, path)?;
     Ok((Cow::Owned(node), names))
 }
 
@@ -190,7 +190,7 @@ impl Statement {
             return Self::new(&cast.parsed, names, declared, extended, facts).map_err(|error| cast.locate(error));
         }
         parsed.later_syntax.clone().filter(|_| facts.user.authority.is_some()).map_or(Ok(()), Err)?;
-        let (mut node, names) = said(parsed, names)?;
+        let (mut node, names) = said(parsed, names, &facts.schemas)?;
         if let Node::MergeStmt(merge) = &*node
             && merge.withClause.as_ref().is_some_and(|with| with.recursive)
         {
@@ -243,7 +243,7 @@ impl Statement {
         if let Some(cast) = names.with_casts(parsed, &Params { types: declared.to_vec(), variable: extended }, facts)? {
             return Self::by_rules(&cast.parsed, names, declared, extended, facts).map_err(|error| cast.locate(error));
         }
-        let (node, names) = said(parsed, names)?;
+        let (node, names) = said(parsed, names, &facts.schemas)?;
         let rules = BoundRules::new(parsed.source().0, &names, facts)?;
         let products = rules.rewrite(&node).map_err(pg15::worded)?;
         let parameters = Params { types: declared.to_vec(), variable: extended };

@@ -113,8 +113,18 @@ fn query_for_function(node: &mut Node) {
 }
 
 /// Rewrites a parse tree so that its references to system relations resolve to their PostgreSQL 15 definitions instead
-/// of the rupg library's newer ones. Returns the catalog `names` with those definitions added.
-pub(crate) fn put_into_text(node: &mut Node, names: Arc<AnalyzerCatalog>) -> Result<Arc<AnalyzerCatalog>> {
+/// of the rupg library's newer ones. Returns the catalog `names` with those definitions added. `path` is the search
+/// path, which has `pg_catalog` only if a schema other than the temporary one precedes it.
+pub(crate) fn put_into_text(node: &mut Node, names: Arc<AnalyzerCatalog>, path: &[String]) -> Result<Arc<AnalyzerCatalog>> {
+    let builtins_at = path.iter().position(|schema| schema == relations::PG_CATALOG);
+    let temporary = path.iter().take_while(|schema| schema.starts_with("pg_temp_")).count();
+    let hiding = |name: &str| {
+        let catalog = names.catalog();
+        let has_name = |schema: &&String| {
+            catalog.schema_by_name(schema).is_some_and(|own| catalog.relation_by_name(own.oid, name).is_some())
+        };
+        path[..builtins_at.unwrap_or(temporary)].iter().find(has_name).cloned()
+    };
     let mut queries = BTreeSet::new();
     each_node(node, &mut |node| {
         if let Node::CommonTableExpr(query) = node {
@@ -127,9 +137,13 @@ pub(crate) fn put_into_text(node: &mut Node, names: Arc<AnalyzerCatalog>) -> Res
         Node::RangeVar(relation) => {
             let (schema, Some(name)) = (relation.schemaname.as_deref(), relation.relname.as_deref()) else { return };
             let at = relations::place_inside(schema, name).filter(|_| schema.is_some() || !queries.contains(name));
-            if let Some(at) = at {
-                relation.schemaname = Some(relations::INSIDE.into());
-                found.insert(at);
+            let Some(at) = at else { return };
+            match hiding(name).filter(|_| schema.is_none()) {
+                Some(own) => relation.schemaname = Some(own.as_str().into()),
+                None => {
+                    relation.schemaname = Some(relations::INSIDE.into());
+                    found.insert(at);
+                }
             }
         }
         // A column reference that is qualified with the schema.
