@@ -545,6 +545,9 @@ impl AnalyzerCatalog {
         if let Some(notices) = self.run_beside_rupg(parsed, facts)? {
             return Ok(notices);
         }
+        if let (Node::CreateFunctionStmt(create), true) = (&parsed.node, facts.check_bodies) {
+            crate::parse::number_syntax::check_body(create)?;
+        }
         let mut changed = Catalog::clone(self.catalog());
         let runtime = Runtime::naming(facts, self);
         let detached = parsed.renames().then(|| crate::compat::renames::detach(&mut changed));

@@ -77,6 +77,8 @@ impl Statement {
 /// library reports the required privileges for statements but not for bare expressions.
 fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     let known = runtime.shared_names()?.catalog().function(function).filter(|known| !known.src.is_empty());
+    let numbers = known.map_or(Ok(()), |known| crate::parse::number_syntax::check_constants(&known.src));
+    numbers.map_err(|error| error.with_position(None))?;
     let source = known.and_then(|known| source::sql_body(known, runtime));
     // A function body given as a string must resolve its names with the caller's search path. The rupg library would
     // use the search path from when the function was created.

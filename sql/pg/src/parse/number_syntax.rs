@@ -6,7 +6,7 @@
 use rupg_analyze::types;
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Session;
-use rupg_sql::token;
+use rupg_sql::{nodes::{CreateFunctionStmt, Node}, token};
 use rupg_types::oid;
 
 use crate::parse::{
@@ -32,6 +32,23 @@ pub(crate) fn check_constants(text: &str) -> Result<()> {
         let message = format!("trailing junk after numeric literal at or near \"{}\"", &text[number.start..number.end]);
         Err(Error::new(SqlState::SYNTAX_ERROR, message).at(number.start))
     })
+}
+
+/// Applies [`check_constants`] to the body of a new SQL function, if it is given as a string.
+pub(crate) fn check_body(create: &CreateFunctionStmt) -> Result<()> {
+    let option = |name: &str| {
+        create.options.iter().flatten().find_map(|option| match option {
+            Node::DefElem(option) if option.defname.as_deref() == Some(name) => option.arg.as_ref(),
+            _ => None,
+        })
+    };
+    match (option("language"), option("as")) {
+        (Some(Node::String(language)), Some(Node::List(parts))) if language.eq_ignore_ascii_case("sql") => {
+            let Some(Some(Node::String(body))) = parts.first() else { return Ok(()) };
+            check_constants(body).map_err(|error| error.with_position(None))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn is_number(of: u32) -> bool {
