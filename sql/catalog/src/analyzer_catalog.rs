@@ -733,26 +733,8 @@ fn link(names: &mut AnalyzerCatalog, table: &TableDescriptor, parents: &[&Table]
     }
 }
 
-/// Adds a table with its visible columns and its unique constraints.
-pub fn add(names: &mut AnalyzerCatalog, table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<()> {
-    let visible: Vec<usize> = table.visible().map(|(at, _)| at).collect();
-    let column = |at: &usize| {
-        let column = &table.columns[*at];
-        let drawn = column.sequence.and_then(|id| snapshot.sequence(id));
-        let next = drawn.map(|from| {
-            let name = format!("{}.{}", quoted(&from.schema), quoted(&from.name));
-            format!("nextval('{}')", name.replace('\'', "''"))
-        });
-        NewColumn {
-            name: column.name.clone(),
-            oid: column.column_type.pg_type.oid(),
-            type_mod: column.column_type.type_mod,
-            default: next.or_else(|| column.default.clone()),
-            identity: column.identity.map(|identity| identity == Identity::Always),
-            generated: column.generated.clone(),
-        }
-    };
-    let columns: Vec<NewColumn> = visible.iter().map(column).collect();
+/// Returns the table's unique indexes. `visible` has the positions of the columns that the analyser knows.
+fn unique_keys(table: &TableDescriptor, visible: &[usize]) -> Vec<UniqueKey> {
     let of = |at: &[usize]| at.iter().map(|at| visible.iter().position(|known| known == at)).collect::<Option<_>>();
     let key = table.primary_key.as_ref().and_then(|name| {
         let columns = of(&table.key)?;
@@ -788,7 +770,30 @@ pub fn add(names: &mut AnalyzerCatalog, table: &TableDescriptor, snapshot: &Cata
         deferrable: false,
         definition: Some(index.statement(table)),
     });
-    let uniques: Vec<UniqueKey> = key.into_iter().chain(uniques).chain(on_expressions).collect();
+    key.into_iter().chain(uniques).chain(on_expressions).collect()
+}
+
+/// Adds a table with its visible columns and its unique constraints.
+pub fn add(names: &mut AnalyzerCatalog, table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<()> {
+    let visible: Vec<usize> = table.visible().map(|(at, _)| at).collect();
+    let column = |at: &usize| {
+        let column = &table.columns[*at];
+        let drawn = column.sequence.and_then(|id| snapshot.sequence(id));
+        let next = drawn.map(|from| {
+            let name = format!("{}.{}", quoted(&from.schema), quoted(&from.name));
+            format!("nextval('{}')", name.replace('\'', "''"))
+        });
+        NewColumn {
+            name: column.name.clone(),
+            oid: column.column_type.pg_type.oid(),
+            type_mod: column.column_type.type_mod,
+            default: next.or_else(|| column.default.clone()),
+            identity: column.identity.map(|identity| identity == Identity::Always),
+            generated: column.generated.clone(),
+        }
+    };
+    let columns: Vec<NewColumn> = visible.iter().map(column).collect();
+    let uniques = unique_keys(table, &visible);
     let name = (table.schema.as_str(), table.name.as_str());
     add_collations(names, table);
     match &table.family.partitioned_by {

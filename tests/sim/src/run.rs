@@ -300,23 +300,17 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
             perform(kind, world.clone(), gateways, sql::checked::<Schema>())
         }
         #[cfg(feature = "sql")]
-        Kind::Migrations => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<Migrations>>()),
+        Kind::Migrations => in_sessions::<Migrations>(kind, &world, settings),
         #[cfg(feature = "sql")]
-        Kind::Warehouse => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<Warehouse>>()),
+        Kind::Warehouse => in_sessions::<Warehouse>(kind, &world, settings),
         #[cfg(feature = "sql")]
-        Kind::ForeignKey => {
-            perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<ForeignKeyWorkload>>())
-        }
+        Kind::ForeignKey => in_sessions::<ForeignKeyWorkload>(kind, &world, settings),
         #[cfg(feature = "sql")]
-        Kind::DeferredUnique => {
-            perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<DeferredConstraintWorkload>>())
-        }
+        Kind::DeferredUnique => in_sessions::<DeferredConstraintWorkload>(kind, &world, settings),
         #[cfg(feature = "sql")]
-        Kind::Exclusion => {
-            perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<sql::ExclusionWorkload>>())
-        }
+        Kind::Exclusion => in_sessions::<sql::ExclusionWorkload>(kind, &world, settings),
         #[cfg(feature = "sql")]
-        Kind::Advisory => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<AdvisoryLocks>>()),
+        Kind::Advisory => in_sessions::<AdvisoryLocks>(kind, &world, settings),
         #[cfg(feature = "sql")]
         Kind::IndexBuild => {
             let gateways =
@@ -329,6 +323,13 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
             perform(kind, world.clone(), gateways, sql::checked::<Sessions<Placement>>())
         }
     }
+}
+
+/// Runs a workload of SQL sessions on the usual cluster.
+#[cfg(feature = "sql")]
+fn in_sessions<A: sql::SessionActions>(kind: Kind, world: &World, settings: &Settings) -> Report {
+    let gateways = Nodes::cluster(world.clone(), NODES, settings.clone(), Gateways::Mixed);
+    perform(kind, world.clone(), gateways, sql::checked::<Sessions<A>>())
 }
 
 fn perform<S: SystemUnderTest>(

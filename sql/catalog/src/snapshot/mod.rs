@@ -123,11 +123,6 @@ impl SearchPathAndRole {
         let (before, behind) = self.path.split_at(self.temporary_at);
         before.iter().map(String::as_str).chain(temporary).chain(behind.iter().map(String::as_str))
     }
-    /// Returns those of [`Self::schemas`] that are searched before `pg_catalog`.
-    pub fn before_builtins(&self) -> impl Iterator<Item = &str> {
-        let has_temporary = !self.temporary.is_empty() && self.temporary_at <= self.builtins_at;
-        self.schemas().take(self.builtins_at + usize::from(has_temporary))
-    }
     /// Inserts `pg_catalog` into the list `schemas`, at the position that it has in the search path. Inserts nothing if
     /// that position is the front, because `pg_catalog` is implicitly searched first.
     pub fn with_builtins(&self, mut schemas: Vec<String>) -> Vec<String> {
@@ -281,7 +276,8 @@ impl CatalogSnapshot {
         match schema {
             Some(schema) => Some(self.searched.meant(schema)),
             None if name.starts_with("pg_") && pg::relations::named(crate::name::PG_CATALOG, name).is_some() => {
-                self.searched.before_builtins().find(|schema| self.has_relation(schema, name))
+                let before = self.searched.path[..self.searched.builtins_at].iter();
+                before.map(String::as_str).find(|schema| self.has_relation(schema, name))
             }
             None => self.searched.schemas().find(|schema| self.has_relation(schema, name)),
         }

@@ -116,14 +116,13 @@ fn query_for_function(node: &mut Node) {
 /// of the rupg library's newer ones. Returns the catalog `names` with those definitions added. `path` is the search
 /// path, which has `pg_catalog` only if a schema other than the temporary one precedes it.
 pub(crate) fn put_into_text(node: &mut Node, names: Arc<AnalyzerCatalog>, path: &[String]) -> Result<Arc<AnalyzerCatalog>> {
-    let builtins_at = path.iter().position(|schema| schema == relations::PG_CATALOG);
-    let temporary = path.iter().take_while(|schema| schema.starts_with("pg_temp_")).count();
+    let before = &path[..path.iter().position(|schema| schema == relations::PG_CATALOG).unwrap_or(0)];
     let hiding = |name: &str| {
         let catalog = names.catalog();
         let has_name = |schema: &&String| {
             catalog.schema_by_name(schema).is_some_and(|own| catalog.relation_by_name(own.oid, name).is_some())
         };
-        path[..builtins_at.unwrap_or(temporary)].iter().find(has_name).cloned()
+        before.iter().filter(|schema| !schema.starts_with("pg_temp_")).find(has_name).cloned()
     };
     let mut queries = BTreeSet::new();
     each_node(node, &mut |node| {
