@@ -30,3 +30,10 @@ set default_with_oids = false;
 set default_with_oids = true;
 set array_nulls = on;
 select set_config('transform_null_equals', 'no', false), current_setting('default_with_oids');
+\set VERBOSITY sqlstate
+create function later() returns int language sql as 'select 0x1F';
+set check_function_bodies = off;
+create function later() returns int language sql as 'select 1_000';
+reset check_function_bodies;
+select later();
+drop function later;

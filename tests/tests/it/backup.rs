@@ -18,6 +18,8 @@ const SCHEMA: &str = "
     CREATE TYPE mood AS ENUM ('sad', 'glad');
     CREATE TABLE people (id serial PRIMARY KEY, name text UNIQUE, mood mood);
     CREATE TABLE notes (note text);
+    CREATE TABLE stays (days int4range, EXCLUDE USING gist (days WITH &&));
+    INSERT INTO stays VALUES ('[1,5)');
     CREATE FUNCTION noted() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO notes VALUES (NEW.name); RETURN NEW; END';
     CREATE TRIGGER noted AFTER INSERT ON people FOR EACH ROW EXECUTE FUNCTION noted();
     CREATE VIEW glad AS SELECT name FROM people WHERE mood = 'glad';
@@ -74,6 +76,7 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
     assert!(restore(to).unwrap().contains("restored before"));
     assert_eq!(rows(&new, "SELECT string_agg(note, ' ' ORDER BY note) FROM notes").await, "Ada Bob Cy");
     assert_eq!(refusal(&new, "INSERT INTO people (name) VALUES ('Ada')").await, "23505");
+    assert_eq!(refusal(&new, "INSERT INTO stays VALUES ('[4,6)')").await, "23P01");
     assert_eq!(rows(&new, "SELECT count(*) FROM pg_class WHERE relname = 'scratch'").await, "0");
     assert_eq!(rows(&connect(&(to.connection() + " dbname=shop")).await.unwrap(), "TABLE goods").await, "7");
     assert_eq!(rows(&new, "SET ROLE ann; SELECT count(*) FROM glad").await, "2");

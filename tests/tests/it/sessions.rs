@@ -154,6 +154,21 @@ async fn wanted(viewer: &Client, objid: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_database_has_its_own_advisory_locks() {
+    let cluster = Cluster::start_ready(1).await;
+    let first = named(&cluster, 0, "first").await;
+    first.batch_execute("CREATE DATABASE shop").await.unwrap();
+    let shop = cluster.nodes()[0].connection() + " dbname=shop";
+    let (holder, other) =
+        (tests::cluster::connect(&shop).await.unwrap(), tests::cluster::connect(&shop).await.unwrap());
+    let take = "SELECT pg_try_advisory_lock(7)";
+    assert!(says(&first, take).await && says(&holder, take).await && !says(&other, take).await);
+    let one_here = "SELECT count(*) = 1 FROM pg_locks JOIN pg_database d ON d.oid = database
+                    WHERE locktype = 'advisory' AND datname = current_database()";
+    assert!(says(&first, one_here).await && says(&other, one_here).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn advisory_locks_hold_between_nodes() {
     let cluster = Cluster::start_ready(3).await;
     let (a, b, c) = (named(&cluster, 0, "a").await, named(&cluster, 1, "b").await, named(&cluster, 2, "c").await);
