@@ -23,7 +23,7 @@ use rupg_types::oid;
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     analyze::generated_definitions::identity,
-    compat::{pg15, source},
+    compat::pg15,
     extensions, oids,
     oids::{MAX_OBJECTS, OWNER, VIEWS, object_of, table_of},
     parse::parsed::{ParsedStatement, parse, quoted},
@@ -466,6 +466,7 @@ impl AnalyzerCatalog {
         if let Some(outcome) = self.define_collation(parsed, id, facts)? {
             return Ok(outcome);
         }
+        crate::compat::lenient_definitions::check(&parsed.node)?;
         let before = entries(self.catalog());
         self.catalog_mut().set_next_oid(oids::of_object(id).start);
         let before = self.with_generated(before);
@@ -491,13 +492,14 @@ impl AnalyzerCatalog {
         }
     }
 
-    /// Returns the error that PostgreSQL would raise for a CREATE TABLE, with a byte position. Does not modify this
+    /// Returns the error that PostgreSQL would raise for CREATE TABLE or ALTER TABLE, with a byte position. Does not modify this
     /// catalog.
     pub fn mistake_in_table(&self, text: &str, facts: &SessionSnapshot) -> Option<Error> {
         let mut parsed = parse(text).ok()?.pop()?;
-        let Node::CreateStmt(create) = &mut parsed.node else { return None };
-        // The analyser catalog does not support temporary tables.
-        create.relation.as_mut()?.relpersistence = b'p';
+        if let Node::CreateStmt(create) = &mut parsed.node {
+            // The analyser catalog does not support temporary tables.
+            create.relation.as_mut()?.relpersistence = b'p';
+        }
         let mut names = self.clone();
         facts.schemas.iter().try_for_each(|schema| names.add_schema(schema).map(drop)).ok()?;
         names.run(&parsed, facts).err()
@@ -542,6 +544,9 @@ impl AnalyzerCatalog {
         if let Some((corrected, edits)) = parsed.corrected(&[], || Runtime::naming(facts, self))? {
             return self.run(&corrected, facts).map_err(|error| edits.locate(error));
         }
+        if let Some((written, edits)) = self.with_casts(parsed, &rupg_analyze::Params::default(), facts)? {
+            return self.run(&written, facts).map_err(|error| edits.locate(error));
+        }
         if let Some(notices) = self.run_beside_rupg(parsed, facts)? {
             return Ok(notices);
         }
@@ -558,6 +563,7 @@ impl AnalyzerCatalog {
         let collation = self.take_domain_collation((&mut node, parsed.text()), facts)?;
         let node = &node;
         let mut defined = rupg_analyze::define(node, parsed.text(), &runtime, &mut changed, OWNER);
+        defined.messages.extend(runtime.warnings.take().into_iter().map(rupg_analyze::Message::Warning));
         drop(runtime);
         let is_unchecked_function = matches!(node, Node::CreateFunctionStmt(_)) && !facts.check_bodies;
         if defined.result.is_err() && (is_unchecked_function || matches!(node, Node::RuleStmt(_))) {
@@ -610,7 +616,8 @@ impl AnalyzerCatalog {
         let mut again = CreateFunctionStmt { replace: true, ..create.clone() };
         let is_made = |function: &&Function| function.body.as_ref().is_some_and(|body| body.text == parsed.text());
         let function = made.catalog().functions().find(is_made).filter(|function| function.lang == oids::SQL);
-        let corrected = function.and_then(|function| source::sql_body(function, &runtime));
+        let corrected =
+            function.map(|function| super::sql_body::validated_source(function, &runtime)).transpose()?.flatten();
         for option in again.options.iter_mut().flatten() {
             if let (Node::DefElem(option), Some(body)) = (option, &corrected)
                 && option.defname.as_deref() == Some("as")

@@ -229,7 +229,7 @@ impl Session {
                 self.assign("client_encoding", Some(charset_name.value.as_str()), false)?;
             }
             Set::SetTransaction { modes, session: false, snapshot: None } => {
-                if self.transaction.status() == TransactionStatus::Idle {
+                if self.transaction.status() == TransactionStatus::Idle && !self.is_in_function() {
                     let message = "SET TRANSACTION can only be used in transaction blocks";
                     let warning = SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message);
                     self.notices.push(warning);
@@ -329,12 +329,7 @@ impl Session {
     async fn discard(&mut self, object: &DiscardObject) -> SqlResult<RunningStatement> {
         match object {
             DiscardObject::ALL => {
-                if self.in_block() {
-                    return Err(SqlError::new(
-                        SqlState::ACTIVE_SQL_TRANSACTION,
-                        "DISCARD ALL cannot run inside a transaction block",
-                    ));
-                }
+                self.check_top_level("DISCARD ALL")?;
                 [SESSION_AUTHORIZATION, ROLE].into_iter().try_for_each(|name| self.assign(name, None, false))?;
                 self.statements.clear();
                 self.portals.clear();
@@ -521,7 +516,12 @@ impl Session {
     /// Fails with 25006 in a read-only transaction, and with 42501 if the user lacks the privileges.
     async fn admit_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
         self.catalog.held().await?;
-        self.admit_write("a schema change", false)?;
+        let command = match statement {
+            SchemaStatement::Ddl(ddl, _) => ddl.tag(),
+            SchemaStatement::Define(_, tag) => tag,
+            _ => "a schema change",
+        };
+        self.admit_write(command, false)?;
         statement.authorize(&self.snapshot())
     }
 
@@ -583,13 +583,14 @@ impl Session {
         }
         let applied = self.apply(&mut pending, statement, transaction).boxed().await;
         // A failed statement may already have registered a changed type, so restore the old type definitions.
+        let applied = applied.and_then(|tag| ddl::typed_table::check_types(&before, &pending).map(|()| tag));
         let tag = applied.and_then(|tag| object::check_changed(&before, &pending).map(|()| tag)).inspect_err(|_| {
             if !pending.changes.put_objects.is_empty() {
                 catalog::user_types::learn(&before);
             }
         })?;
         owner::settle(&before, &mut pending)?;
-        ddl::row_type::expect_unchanged(&before, &mut pending);
+        ddl::row_type::settle(&before, &mut pending)?;
         foreign_key::settle(&before, &mut pending)?;
         comment::settle(&before, &mut pending);
         let features = ddl::cluster_version::gated_features(&before, &pending);
@@ -762,7 +763,7 @@ impl Session {
             Ddl::CreateSequence(create) => sequence::create(gateway, pending, create).await.map(Vec::from_iter),
             Ddl::AlterSequence(alter) => sequence::alter(gateway, pending, alter).await.map(Vec::from_iter),
             Ddl::CreateIndex(create) => {
-                partition::create_index((gateway, transaction), pending, create).await.map(Vec::from_iter)
+                ddl::partition_index::create((gateway, transaction), pending, create).await.map(Vec::from_iter)
             }
             Ddl::AlterTable(alter) => Box::pin(alter_table::run(place, pending, alter)).await,
             Ddl::Truncate(statement) => truncate::truncate(gateway, pending, statement).await,
