@@ -16,7 +16,7 @@ use crate::{
     functions::{collations, overrides},
     oids::VIEWS,
     parse::{
-        in_lists, json_subscripts,
+        collate, in_lists, json_subscripts,
         parsed::{ParsedStatement, not_yet},
         walk::{each_node, each_query, try_visit_mut, visit},
     },
@@ -193,8 +193,7 @@ impl Statement {
             let analysed = Self::new(&corrected, Arc::clone(&names), declared, extended, facts);
             let mut statement = analysed.map_err(|error| edits.locate(error))?;
             if parsed.has_collate && parsed.quotes.is_none() {
-                let clauses =
-                    crate::parse::collate::conflict_collations(&parsed.text[..parsed.range.end], &parsed.node);
+                let clauses = collate::conflict_collations(&parsed.text[..parsed.range.end], &parsed.node);
                 names.match_arbiters(&mut statement.query, &clauses, &facts.schemas)?;
             }
             return Ok(statement);
@@ -204,6 +203,9 @@ impl Statement {
             return Self::new(&written, names, declared, extended, facts).map_err(|error| edits.locate(error));
         }
         parsed.later_syntax.clone().filter(|_| facts.user.authority.is_some()).map_or(Ok(()), Err)?;
+        if parsed.has_collate && names.has_collations() && collate::has_collated_column_list(&parsed.node) {
+            return Err(not_yet("COLLATE in a column definition list"));
+        }
         let (mut node, names) = said(parsed, names, &facts.schemas)?;
         if let Node::MergeStmt(merge) = &*node {
             merge_target::check(merge, &Runtime::naming(facts, &names))?;

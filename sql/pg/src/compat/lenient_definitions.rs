@@ -14,7 +14,8 @@ fn options(list: &List) -> impl Iterator<Item = &DefElem> {
 pub(crate) fn check(node: &Node) -> Result<()> {
     match node {
         Node::CreateFunctionStmt(create) if extensions::linked(node).is_none() => {
-            let argument = |name: &str| options(&create.options).find(|own| own.defname.as_deref() == Some(name))?.arg.as_ref();
+            let argument =
+                |name: &str| options(&create.options).find(|own| own.defname.as_deref() == Some(name))?.arg.as_ref();
             if let (Some(Node::String(language)), Some(Node::List(source))) = (argument("language"), argument("as"))
                 && let (true, Some(Some(Node::String(file)))) = (language.eq_ignore_ascii_case("c"), source.first())
             {

@@ -127,8 +127,13 @@ impl Tree {
         let mut inherited = Vec::new();
         for at in node..self.nodes[node].end {
             let used = (self.nodes[at].name_parts().0, self.nodes[at].namespace.as_str());
-            let mut declared = self.upwards(at).take_while(|up| *up >= node).flat_map(|up| &self.nodes[up].declarations);
-            if !used.1.is_empty() && used.0 != "xml" && !inherited.contains(&used) && !declared.any(|own| own.0 == used.0) {
+            let mut declared =
+                self.upwards(at).take_while(|up| *up >= node).flat_map(|up| &self.nodes[up].declarations);
+            if !used.1.is_empty()
+                && used.0 != "xml"
+                && !inherited.contains(&used)
+                && !declared.any(|own| own.0 == used.0)
+            {
                 inherited.push(used);
             }
         }

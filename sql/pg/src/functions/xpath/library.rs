@@ -69,7 +69,8 @@ impl Object {
 /// Reads a decimal number, with an exponent as in libxml2. Any other text is NaN.
 fn parse_number(text: &str) -> f64 {
     let text = text.trim_matches(WHITE_SPACE);
-    let is_decimal = text.strip_prefix('-').unwrap_or(text).starts_with(|first: char| first.is_ascii_digit() || first == '.');
+    let is_decimal =
+        text.strip_prefix('-').unwrap_or(text).starts_with(|first: char| first.is_ascii_digit() || first == '.');
     text.parse().ok().filter(|_| is_decimal).unwrap_or(f64::NAN)
 }
 
@@ -87,7 +88,9 @@ impl Focus<'_> {
         let text = |at: usize| arguments[at].string(tree);
         let number = |at: usize| arguments[at].number(tree);
         let name_part = |part: fn(&Item) -> &str| {
-            subject.nodes().map(|nodes| Object::String(nodes.first().map_or("", |at| part(&tree.nodes[*at])).to_owned()))
+            subject
+                .nodes()
+                .map(|nodes| Object::String(nodes.first().map_or("", |at| part(&tree.nodes[*at])).to_owned()))
         };
         Ok(match (name, arguments.len()) {
             ("last", 0) => Object::Number(self.size as f64),
@@ -116,7 +119,8 @@ impl Focus<'_> {
             }
             ("translate", 3) => {
                 let (from, to) = (text(1), text(2));
-                let map = |letter| from.chars().position(|own| own == letter).map_or(Some(letter), |at| to.chars().nth(at));
+                let map =
+                    |letter| from.chars().position(|own| own == letter).map_or(Some(letter), |at| to.chars().nth(at));
                 Object::String(text(0).chars().filter_map(map).collect())
             }
             ("boolean", 1) => Object::Boolean(subject.boolean()),
@@ -124,7 +128,9 @@ impl Focus<'_> {
             ("true" | "false", 0) => Object::Boolean(name == "true"),
             ("lang", 1) => Object::Boolean(self.has_language(&text(0))),
             ("number", 0 | 1) => Object::Number(subject.number(tree)),
-            ("sum", 1) => Object::Number(subject.nodes()?.iter().fold(0.0, |sum, at| sum + parse_number(&tree.string(*at)))),
+            ("sum", 1) => {
+                Object::Number(subject.nodes()?.iter().fold(0.0, |sum, at| sum + parse_number(&tree.string(*at))))
+            }
             ("floor", 1) => Object::Number(number(0).floor()),
             ("ceiling", 1) => Object::Number(number(0).ceil()),
             ("round", 1) => Object::Number(round(number(0))),
@@ -137,6 +143,7 @@ impl Focus<'_> {
         let members = self.tree.upwards(self.node).flat_map(|up| self.tree.members(up));
         let mut items = members.map(|at| &self.tree.nodes[at]);
         let nearest = items.find(|item| item.kind == Kind::Attribute && item.name == "xml:lang");
-        nearest.is_some_and(|item| format!("{}-", item.value.to_lowercase()).starts_with(&(language.to_lowercase() + "-")))
+        nearest
+            .is_some_and(|item| format!("{}-", item.value.to_lowercase()).starts_with(&(language.to_lowercase() + "-")))
     }
 }
