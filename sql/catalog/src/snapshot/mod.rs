@@ -271,10 +271,14 @@ impl CatalogSnapshot {
         self.resolve(name.schema.as_deref(), &name.name)
     }
     /// Returns the schema of a relation name: the given one, or the first on the search path with a relation of that
-    /// name.
-    fn schema_of_relation<'a>(&'a self, schema: Option<&'a str>, name: &str) -> Option<&'a str> {
+    /// name. Returns `None` if the name means a system table.
+    pub(crate) fn schema_of_relation<'a>(&'a self, schema: Option<&'a str>, name: &str) -> Option<&'a str> {
         match schema {
             Some(schema) => Some(self.searched.meant(schema)),
+            None if name.starts_with("pg_") && pg::relations::named(crate::name::PG_CATALOG, name).is_some() => {
+                let before = self.searched.path[..self.searched.builtins_at].iter();
+                before.map(String::as_str).find(|schema| self.has_relation(schema, name))
+            }
             None => self.searched.schemas().find(|schema| self.has_relation(schema, name)),
         }
     }

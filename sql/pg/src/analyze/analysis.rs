@@ -26,12 +26,12 @@ use crate::{
 
 /// Returns the parse tree with its system tables redirected to their PostgreSQL 15 definitions, and the analyser
 /// catalog extended with those definitions.
-fn said(parsed: &ParsedStatement, names: Arc<AnalyzerCatalog>) -> Result<(Cow<'_, Node>, Arc<AnalyzerCatalog>)> {
+fn said<'a>(parsed: &'a ParsedStatement, names: Arc<AnalyzerCatalog>, path: &[String]) -> Result<(Cow<'a, Node>, Arc<AnalyzerCatalog>)> {
     if !parsed.text().to_ascii_lowercase().contains("pg_") {
         return Ok((Cow::Borrowed(&parsed.node), names));
     }
     let mut node = parsed.node.clone();
-    let names = system::put_into_text(&mut node, names)?;
+    let names = system::put_into_text(&mut node, names, path)?;
     Ok((Cow::Owned(node), names))
 }
 
@@ -206,8 +206,7 @@ impl Statement {
         if parsed.has_collate && names.has_collations() && collate::has_collated_column_list(&parsed.node) {
             return Err(not_yet("COLLATE in a column definition list"));
         }
-        let (mut node, names) = said(parsed, names)?;
-
+        let (mut node, names) = said(parsed, names, &facts.schemas)?;
         if let Node::MergeStmt(merge) = &*node {
             merge_target::check(merge, &Runtime::naming(facts, &names))?;
         }
@@ -257,7 +256,7 @@ impl Statement {
         if let Some((written, edits)) = names.with_casts(parsed, &parameters, facts)? {
             return Self::by_rules(&written, names, declared, extended, facts).map_err(|error| edits.locate(error));
         }
-        let (node, names) = said(parsed, names)?;
+        let (node, names) = said(parsed, names, &facts.schemas)?;
         let rules = BoundRules::new(parsed.source().0, &names, facts)?;
         let products = rules.rewrite(&node).map_err(pg15::worded)?;
         let statement = |product: &rupg_analyze::Product| {
