@@ -124,8 +124,11 @@ impl AnalyzerCatalog {
                 Some(rule) => RuleDeparser { names: self, rule, facts: &facts, pretty }.definition().map(Some),
                 None => self.shown_with(what, (oid, pretty), &facts),
             };
-        let parentheses =
-            if what == DefinitionFunction::PartitionKey { Parentheses::ExceptKeys } else { Parentheses::All };
+        let parentheses = if what == DefinitionFunction::PartitionKey {
+            Parentheses::ExceptKeys
+        } else {
+            Parentheses::of_format(pretty)
+        };
         Ok(text?.map(|text| self.with_collate_clauses(&text, parentheses, schemas)))
     }
 
@@ -227,7 +230,9 @@ impl AnalyzerCatalog {
         let shown = |pretty: bool| {
             let arguments = [Value::Text(stored.clone()), Value::Oid(table), Value::Bool(pretty)];
             match names.inquire(PG_GET_EXPR, &arguments, schemas)? {
-                Value::Text(text) => Ok(self.with_collate_clauses(&tidied(&text), Parentheses::All, schemas)),
+                Value::Text(text) => {
+                    Ok(self.with_collate_clauses(&tidied(&text), Parentheses::of_format(pretty), schemas))
+                }
                 _ => Err(Error::internal("an expression without a text")),
             }
         };
@@ -347,6 +352,20 @@ impl AnalyzerCatalog {
         columns.filter(|(_, column)| !column.dropped).map(|(number, column)| (number, column.ty)).collect()
     }
 
+    /// Returns the name, type and type modifier of each attribute of the composite type with this object id. Fails with
+    /// 0A000 if one has a collation of its own.
+    pub fn attribute_definitions(&self, id: u32) -> Result<Vec<(String, u32, i32)>> {
+        let room = oids::of_object(id);
+        let own = self.catalog().relations().filter(|own| own.kind == RelKind::Composite && room.contains(&own.oid));
+        let definition = |column: &Column| match types::row(column.ty) {
+            Some(of) if column.collation != 0 && column.collation != of.collation => {
+                Err(crate::parse::parsed::not_yet("a typed table whose type has an attribute with COLLATE"))
+            }
+            _ => Ok((column.name.clone(), column.ty, column.typmod)),
+        };
+        own.flat_map(|relation| &relation.columns).filter(|column| !column.dropped).map(definition).collect()
+    }
+
     /// Returns the oid of the view, function or trigger with this object id.
     pub fn oid_of_object(&self, id: u32) -> Option<u32> {
         let (catalog, room) = (self.catalog(), oids::of_object(id));
@@ -378,7 +397,7 @@ impl AnalyzerCatalog {
         match kernel(&call, if pretty { &arguments } else { &arguments[..1] })? {
             Value::Text(text) if what == DefinitionFunction::View => {
                 let plain = self.query_of_view(oid, (self, facts))?.unwrap_or_default();
-                let text = self.with_collate_clauses(&text, Parentheses::All, &facts.schemas);
+                let text = self.with_collate_clauses(&text, Parentheses::of_format(pretty), &facts.schemas);
                 Ok(Some(with_tables(&format!("{plain};"), &text)))
             }
             Value::Text(text) => Ok(Some(tidied(&text))),

@@ -70,18 +70,11 @@ pub async fn run(
             limit_connections(pending, id, *connection_limit);
             Ok(Vec::new())
         }
-        DatabaseStatement::Rename { name, to } => {
-            if pending.catalog.database(name)?.id == pending.catalog.searched().database {
-                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "current database cannot be renamed"));
-            }
-            let database = changed(&pending.catalog, name)?;
-            check_free(&pending.catalog, to)?;
-            let known = pending.catalog.object(database.id).cloned().ok_or_else(|| missing(name))?;
-            let version = known.version + 1;
-            pending.put_object(Arc::new(ObjectDescriptor { name: to.clone(), version, ..(*known).clone() }));
-            Ok(Vec::new())
-        }
+        DatabaseStatement::Rename { name, to } => rename(pending, name, to).map(|()| Vec::new()),
         DatabaseStatement::Drop { name, if_exists, .. } => match changed(&pending.catalog, name) {
+            Ok(database) if database.is_template => {
+                Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, "cannot drop a template database"))
+            }
             Ok(database) => {
                 drop(pending, all, database.id);
                 Ok(Vec::new())
@@ -92,15 +85,47 @@ pub async fn run(
             }
             Err(error) => Err(error),
         },
+        // There is nothing to refresh, because each index records the version of its keys.
+        DatabaseStatement::RefreshVersion { name } => {
+            let notice = SqlError::notice(Severity::Notice, SqlState::SUCCESS, "version has not changed");
+            pending.catalog.database(name).map(|_| vec![notice])
+        }
         DatabaseStatement::Comment { name, text } => {
             comment(pending, pending.catalog.database(name)?.id, text);
             Ok(Vec::new())
         }
-        DatabaseStatement::Alter { name, connection_limit } => {
-            limit_connections(pending, pending.catalog.database(name)?.id, *connection_limit);
-            Ok(Vec::new())
+        DatabaseStatement::Alter { name, is_template, connection_limit } => {
+            let database = pending.catalog.database(name)?;
+            limit_connections(pending, database.id, *connection_limit);
+            mark_template(pending, &database, is_template.unwrap_or(database.is_template)).map(|()| Vec::new())
         }
     }
+}
+
+fn rename(pending: &mut PendingDdl, name: &str, to: &str) -> SqlResult<()> {
+    if pending.catalog.database(name)?.id == pending.catalog.searched().database {
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "current database cannot be renamed"));
+    }
+    let database = changed(&pending.catalog, name)?;
+    check_free(&pending.catalog, to)?;
+    let known = pending.catalog.object(database.id).cloned().ok_or_else(|| missing(name))?;
+    let version = known.version + 1;
+    pending.put_object(Arc::new(ObjectDescriptor { name: to.to_owned(), version, ..(*known).clone() }));
+    Ok(())
+}
+
+/// Sets whether a database is a template. Fails with 0A000 for a change of a built-in database.
+fn mark_template(pending: &mut PendingDdl, database: &Database, is_template: bool) -> SqlResult<()> {
+    if database.is_template != is_template {
+        let built_in = || SqlError::unsupported(format!("a change of IS_TEMPLATE of the database {}", database.name));
+        let known =
+            pending.catalog.object(database.id).filter(|_| !database.is_fixed()).cloned().ok_or_else(built_in)?;
+        let mut new = ObjectDescriptor { version: known.version + 1, ..(*known).clone() };
+        new.others.retain(|mark| mark != catalog::database::IS_TEMPLATE);
+        new.others.extend(is_template.then(|| catalog::database::IS_TEMPLATE.to_owned()));
+        pending.put_object(Arc::new(new));
+    }
+    Ok(())
 }
 
 /// Returns the marks of a new database.

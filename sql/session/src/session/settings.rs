@@ -23,6 +23,7 @@ use table::write::Isolation;
 use super::{
     ignored_settings::{self, IgnoredSetting},
     log_settings::{self, LogSettings, TRACE_SAMPLE_RATE},
+    setting_descriptions::{canonical_amount, with_choices},
     time_zone,
 };
 
@@ -41,6 +42,8 @@ enum Kind {
     OneOf(&'static [&'static str]),
     /// Only the default value is supported. Setting another one fails with 0A000.
     DefaultOnly,
+    /// A name of the locale "C". Setting another locale fails with 0A000.
+    CLocale,
     /// An integer within these bounds.
     Integer(i32, i32),
     /// A duration with an optional unit; the default unit is milliseconds.
@@ -123,7 +126,6 @@ const ROWS: &[Row] = &[
     row("max_identifier_length", "63", Kind::Fixed, false),
     row("max_index_keys", "32", Kind::Fixed, false),
     row("geqo", "on", BOOL, false),
-    row("work_mem", "4MB", Kind::Free, false),
     row("xmloption", "content", Kind::DefaultOnly, false),
     row("lc_collate", "C", Kind::Fixed, false),
     row("lc_ctype", "C.UTF-8", Kind::Fixed, false),
@@ -140,6 +142,7 @@ const ROWS: &[Row] = &[
     row("tcp_keepalives_count", "0", Kind::Free, false),
     row("tcp_user_timeout", "0", Kind::Free, false),
     row("default_with_oids", "off", Kind::DefaultOnly, false),
+    row("ssl_renegotiation_limit", "0", Kind::Integer(0, 0), false),
     row("array_nulls", "on", Kind::DefaultOnly, false),
     row("transform_null_equals", "off", Kind::DefaultOnly, false),
     row("quote_all_identifiers", "off", Kind::DefaultOnly, false),
@@ -147,9 +150,9 @@ const ROWS: &[Row] = &[
     row("timezone_abbreviations", "Default", Kind::DefaultOnly, false),
     row("xmlbinary", "base64", Kind::DefaultOnly, false),
     row("gin_fuzzy_search_limit", "0", Kind::DefaultOnly, false),
-    row("lc_monetary", "C", Kind::DefaultOnly, false),
-    row("lc_numeric", "C", Kind::DefaultOnly, false),
-    row("lc_time", "C", Kind::DefaultOnly, false),
+    row("lc_monetary", "C", Kind::CLocale, false),
+    row("lc_numeric", "C", Kind::CLocale, false),
+    row("lc_time", "C", Kind::CLocale, false),
     row(READ_FROM, "leader", Kind::OneOf(&["leader", "nearest"]), false),
     row(COLUMNAR, "auto", Kind::OneOf(&["auto", "force", "off"]), false),
     row("plan_cache_mode", "auto", Kind::OneOf(&["auto", "force_generic_plan", "force_custom_plan"]), false),
@@ -165,7 +168,7 @@ const ROWS: &[Row] = &[
 ];
 
 /// The settings in [`ROWS`] that are accepted but have no effect. The module `ignored_settings` lists more of them.
-const IGNORED: [&str; 8] = [
+const IGNORED: [&str; 7] = [
     "geqo",
     "jit",
     "synchronous_commit",
@@ -173,7 +176,6 @@ const IGNORED: [&str; 8] = [
     "tcp_keepalives_idle",
     "tcp_keepalives_interval",
     "tcp_user_timeout",
-    "work_mem",
 ];
 
 /// Returns the default of a setting that FlareDB accepts and ignores; `None` for any other name.
@@ -191,7 +193,7 @@ const VARIABLE_CONFLICT: &str = "plpgsql.variable_conflict";
 /// Whether only a superuser may change the setting.
 pub(super) fn needs_superuser(name: &str) -> bool {
     [TRACE_SAMPLE_RATE, VARIABLE_CONFLICT].iter().any(|own| name.eq_ignore_ascii_case(own))
-        || super::tables::context_of(name).starts_with("superuser")
+        || super::setting_descriptions::context_of(name).starts_with("superuser")
 }
 
 /// The names of the settings that show the session's [`Identity`]. Only [`Settings::assume`] changes them.
@@ -487,6 +489,11 @@ impl Settings {
             self.name_users();
         }
     }
+    /// Lets a setting's current value outlast the SET clauses of the running functions, as SET without LOCAL does.
+    pub(super) fn keep_after_frames(&mut self, name: &str) {
+        self.frames.iter_mut().for_each(|frame| frame.outer.retain(|(own, _)| !own.eq_ignore_ascii_case(name)));
+    }
+
     fn name_users(&mut self) {
         let [session, role] = [SESSION_AUTHORIZATION, ROLE].map(|name| self.values.rows[PLACES[name]].as_str());
         let current = self.definer().map_or(if role == "none" { session } else { role }, |(_, name)| name);
@@ -515,8 +522,8 @@ impl Settings {
             (idle.name, self.values.own.get(idle.name).map_or(idle.default, String::as_str))
         };
         let mut all: Vec<_> = rows.chain(ignored_settings::all().iter().map(idle)).collect();
-        // PostgreSQL accepts this setting for the sake of old dumps, but hides it from SHOW ALL.
-        all.retain(|(name, _)| *name != "default_with_oids");
+        // PostgreSQL accepts these settings for the sake of old dumps and drivers, but hides them from SHOW ALL.
+        all.retain(|(name, _)| !matches!(*name, "default_with_oids" | "ssl_renegotiation_limit"));
         all.sort_by_key(|(name, _)| name.to_lowercase());
         all.into_iter()
     }
@@ -552,7 +559,8 @@ impl Settings {
             }
             SettingSlot::Ignored(idle) if idle.is_fixed() => Err(unchangeable(idle.name)),
             SettingSlot::Ignored(idle) => {
-                let value = idle.checked(value).ok_or_else(|| invalid(idle.name, value))?;
+                let value = idle.checked(value).ok_or_else(|| with_choices(idle.name, invalid(idle.name, value)))?;
+                let value = canonical_amount(idle.name, &value)?;
                 Arc::make_mut(&mut self.values).own.insert(idle.name.to_owned(), value);
                 self.tell_extensions();
                 Ok(None)
@@ -728,7 +736,8 @@ impl Settings {
         Ok(match row.kind {
             Kind::Fixed => return Err(unchangeable(row.name)),
             Kind::Free => value.to_owned(),
-            Kind::DefaultOnly => {
+            Kind::CLocale if ["C", "POSIX", "C.UTF-8", "C.utf8"].contains(&value) => value.to_owned(),
+            Kind::DefaultOnly | Kind::CLocale => {
                 let is_same = |on| ignored_settings::switch(row.default) == Some(on);
                 if !value.eq_ignore_ascii_case(row.default) && !ignored_settings::switch(value).is_some_and(is_same) {
                     return Err(SqlError::unsupported(format!("{} = {value}", row.name)));
@@ -779,7 +788,7 @@ impl Settings {
 
 /// Returns the error 55P02 for a setting that no session can change.
 fn unchangeable(name: &str) -> SqlError {
-    let when = match super::tables::context_of(name) {
+    let when = match super::setting_descriptions::context_of(name) {
         "postmaster" => " without restarting the server",
         "sighup" => " now",
         _ => "",
@@ -866,17 +875,18 @@ fn timeout(value: &str) -> Option<Duration> {
 /// Parses a duration such as `250`, `250ms`, `2s`, `1min`, `1h` or `1d` into milliseconds.
 pub(super) fn duration(value: &str) -> Option<u64> {
     let value = value.trim();
-    let digits = value.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(value.len());
-    let number: f64 = value[..digits].parse().ok()?;
-    let unit = match value[digits..].trim() {
-        "" | "ms" => 1u32,
-        "s" => 1000,
-        "min" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
+    let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
+    let number = digits.trim_end().parse::<f64>().ok().filter(|number| *number >= 0.0)?;
+    let unit = match &value[digits.len()..] {
+        "us" => 0.001,
+        "" | "ms" => 1.0,
+        "s" => 1000.0,
+        "min" => 60_000.0,
+        "h" => 3_600_000.0,
+        "d" => 86_400_000.0,
         _ => return None,
     };
-    Some((number * f64::from(unit)).round_ties_even()).filter(|ms| *ms <= f64::from(i32::MAX)).map(|ms| ms as u64)
+    Some((number * unit).round_ties_even()).filter(|ms| *ms <= f64::from(i32::MAX)).map(|ms| ms as u64)
 }
 
 #[cfg(test)]
@@ -887,7 +897,8 @@ mod tests {
     #[test]
     fn every_setting_of_postgresql_says_who_may_change_it() {
         let undescribed = Settings::default().all().map(|(name, _)| name).collect::<Vec<_>>();
-        let undescribed = undescribed.into_iter().filter(|name| super::super::tables::context_of(name).is_empty());
+        let undescribed =
+            undescribed.into_iter().filter(|name| super::super::setting_descriptions::context_of(name).is_empty());
         let expected = [COLUMNAR, READ_FROM, TRACE_SAMPLE_RATE, IS_SUPERUSER, ROLE, SESSION_AUTHORIZATION];
         assert_eq!(Vec::from_iter(undescribed), expected);
         assert!(needs_superuser(REPLICATION_ROLE) && needs_superuser("LOG_STATEMENT") && !needs_superuser("work_mem"));

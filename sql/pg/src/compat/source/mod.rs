@@ -12,7 +12,10 @@ use rupg_catalog::Function;
 use rupg_sql::nodes::{CommonTableExpr, List, Node, RangeVar, ResTarget, SelectStmt, WithClause};
 
 use self::scope::{RowVariable, Scope, is_star, strings};
-use super::{computed_fields, conflict_defaults, function_alias, row_expansion, row_lists, set_values, text_casts};
+use super::{
+    computed_fields, conflict_defaults, function_alias, row_expansion, row_lists, set_values, standard_domains,
+    text_casts,
+};
 use crate::{
     ParsedStatement, Result,
     parse::{
@@ -51,6 +54,11 @@ impl ParsedStatement {
             return Ok(None);
         }
         let text = &self.text[..self.range.end];
+        if let Some(edits) = super::xml_table::edits(text, &mut node)?
+            && let Some(text) = edits.apply(text)
+        {
+            return Ok(parse(&text).map_err(|error| edits.locate(error))?.pop().map(|rewritten| (rewritten, edits)));
+        }
         let edits = edits(text, node, Scope::new(&env, parameters));
         let Some(text) = edits.apply(text) else { return Ok(None) };
         let corrected = parse(&text).map_err(|error| edits.locate(error))?.pop();
@@ -75,6 +83,7 @@ fn queries(statement: &mut Node) -> Vec<&mut Node> {
 /// - a function in FROM;
 /// - `row.*` or a function call in VALUES;
 /// - DEFAULT in ON CONFLICT DO UPDATE;
+/// - a cast to a domain of `information_schema`;
 /// - the name of a function that takes a row.
 ///
 /// In a function body, `variable.*` may need editing too; the caller must check that.
@@ -88,7 +97,8 @@ pub(crate) fn has_candidates(statement: &mut Node, env: &dyn Env) -> bool {
                 Node::InsertStmt(insert) => {
                     !conflict_defaults::assignments(insert).is_empty() || set_values::has_call(insert)
                 }
-                other => matches!(other, Node::RangeFunction(_)),
+                Node::TypeCast(cast) => standard_domains::base_type(cast).is_some(),
+                other => matches!(other, Node::RangeFunction(_) | Node::RangeTableFunc(_)),
             };
         });
     }
@@ -181,6 +191,7 @@ impl Walk<'_> {
             Node::UpdateStmt(it) => self.write(it.withClause.take(), it.relation.take(), take(&mut it.fromClause)),
             Node::DeleteStmt(it) => self.write(it.withClause.take(), it.relation.take(), take(&mut it.usingClause)),
             Node::MergeStmt(it) => self.write(it.withClause.take(), it.relation.take(), vec![it.sourceRelation.take()]),
+            Node::TypeCast(cast) => standard_domains::correct(cast, &self.tokens, &mut self.edits),
             Node::MergeWhenClause(clause) => self.values(vec![take(&mut clause.values)], false),
             _ => {}
         }
