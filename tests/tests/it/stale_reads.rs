@@ -1,4 +1,4 @@
-//! Stale reads from a node that holds only follower replicas, including while the leader is down.
+//! Reads from a node that holds only follower replicas: stale ones, also while the leader is down, and those of loops.
 
 use std::time::Duration;
 
@@ -104,6 +104,35 @@ async fn the_past_is_read_while_its_leader_is_gone() {
     client.batch_execute("SET flaredb.read_from = 'leader'").await.expect("a setting");
     wait::until("the present is read again", LIMIT, || async {
         ensure!(count(&client, now).await? == 2, "rows are missing");
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_loop_reads_current_rows_from_its_own_replicas() {
+    let cluster = Cluster::start_ready(3).await;
+    for scheduler in ["balance-leader", "colocate-leader"] {
+        cluster.nodes()[0].ctl(&["scheduler", "disable", scheduler]).expect("switches");
+    }
+    let writer = cluster.nodes()[0].connect().await.expect("the cluster is ready");
+    let setup = "CREATE TABLE item (id int PRIMARY KEY, n int); INSERT INTO item SELECT generate_series(1, 100), 0;
+        CREATE FUNCTION total() RETURNS bigint LANGUAGE plpgsql STABLE AS $$ DECLARE s bigint := 0; BEGIN
+        FOR k IN 1..100 LOOP s := s + (SELECT n FROM item WHERE id = k); END LOOP; RETURN s; END $$";
+    writer.batch_execute(setup).await.expect("the objects are new");
+    let (_, reader) =
+        wait::until("one node leads all but PD", LIMIT, || async { lead_elsewhere(&cluster).await }).await;
+    let node = &cluster.nodes()[reader];
+    let client = node.connect().await.expect("it serves");
+    wait::until("its own replicas answer most reads", LIMIT, || async {
+        let (before, _) = past_reads(node).await?;
+        for _ in 0..5 {
+            writer.batch_execute("UPDATE item SET n = n + 1").await?;
+            let total = count(&client, "SELECT total()").await?;
+            assert_eq!(total, count(&writer, "SELECT sum(n) FROM item").await?, "the last commit is seen");
+        }
+        let (after, _) = past_reads(node).await?;
+        ensure!(after - before > 250.0, "{} of 500 reads were served nearby", after - before);
         Ok(())
     })
     .await;

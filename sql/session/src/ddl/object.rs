@@ -109,7 +109,11 @@ pub async fn define(
         None => change_objects(pending, &defined.changed, (&parsed, facts), [&before, &names])?,
     }
     check_remade(&pending.catalog, defined.changed.iter().copied().chain([id]))?;
-    Ok(defined.notices.into_iter().map(notice).filter(|notice| !notice.message.is_empty()).collect())
+    let located = |message: pg::Error| match message.position().and_then(|at| sql.get(..at)) {
+        Some(before) => notice(message).with_position(before.chars().count() as u32 + 1),
+        None => notice(message),
+    };
+    Ok(defined.notices.into_iter().map(located).filter(|notice| !notice.message.is_empty()).collect())
 }
 
 /// Fails if an object cannot be rebuilt from its stored SQL, which would break every statement that names it.

@@ -240,8 +240,10 @@ impl Session {
             return Ok(());
         }
         match (set.assignment.name.as_deref(), set.assignment.value.as_deref()) {
-            (Some(name), Some(value)) if is_transaction_mode(name) => {
-                self.set_transaction_mode(name, value, self.in_block())
+            (Some(name), value) if is_transaction_mode(name) => {
+                let value =
+                    value.map_or_else(|| Settings::default().show(name).map(str::to_owned), |it| Ok(it.to_owned()))?;
+                self.set_transaction_mode(name, &value, self.in_block() || self.is_in_function())
             }
             (Some(name), value) => self.assign(name, value, set.local),
             (None, _) => {

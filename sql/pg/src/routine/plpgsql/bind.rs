@@ -157,10 +157,11 @@ impl Mentions {
             Node::CommonTableExpr(query) => self.with_queries.push(CommonTableExpr::clone(query)),
             Node::CurrentOfExpr(current) => self.cursor = current.cursor_name.as_deref().map(str::to_owned),
             Node::InsertStmt(insert) if insert.returningClause.is_some() || insert.onConflictClause.is_some() => {
-                let infer = insert.onConflictClause.as_ref().and_then(|clause| clause.infer.as_ref());
-                for key in infer.iter().flat_map(|infer| infer.indexElems.iter().flatten()) {
-                    let Node::IndexElem(key) = key else { continue };
-                    self.arbiter_columns.extend(key.name.as_deref().map(|name| (key.location, name.to_owned())));
+                if let Some(infer) = insert.onConflictClause.as_ref().and_then(|clause| clause.infer.as_ref()) {
+                    for key in infer.indexElems.iter().flatten() {
+                        let Node::IndexElem(key) = key else { continue };
+                        self.arbiter_columns.extend(key.name.as_deref().map(|name| (infer.location, name.to_owned())));
+                    }
                 }
                 self.qualifiers.insert("excluded".to_owned());
                 self.table(insert.relation.as_deref());
