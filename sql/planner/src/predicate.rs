@@ -127,7 +127,7 @@ impl<'a> Predicate<'a> {
                 };
                 new(subject, class, test)
             }
-            _ if let Some(([name, commuted], left, right)) = pg::eval::class_terms::similarity_call(condition) => {
+            _ if let Some(([name, commuted], left, right)) = pg::eval::class_terms::extension_call(condition) => {
                 match reads_row(right) {
                     true if reads_row(left) => None,
                     true => new(right, oid::TEXT, Test::Operator(commuted, left)),

@@ -1,8 +1,9 @@
-//! Index terms of the operator classes of `pg_trgm` and `btree_gist`. Pure logic, without I/O.
+//! Index terms of the operator classes of `pg_trgm`, `btree_gist` and `ltree`. Pure logic, without I/O.
 //!
 //! | class | terms | operators |
 //! | --- | --- | --- |
 //! | trigrams | those of [`terms`], and the trigrams of `pg_trgm` | `LIKE` `ILIKE` `=` `%` `%>` `%>>` |
+//! | paths | the start of the path, with a dot at each end | `<@` `@>` `~` |
 //! | a scalar's | the start of the value's sort key | `=` |
 //!
 //! As with [`terms`], a search may return false positives, and the bytes of a term are part of the storage
@@ -18,7 +19,7 @@ use rupg_types::{Value, oid};
 use super::{has_stored_sort_key, stored_sort_key};
 use crate::{
     Runtime,
-    extensions::{self, pg_trgm},
+    extensions::{self, ltree, pg_trgm},
     values::{
         keys,
         terms::{self, TermQuery},
@@ -37,9 +38,14 @@ pub fn trigrams(value: &Value) -> Result<BTreeSet<Vec<u8>>> {
     Ok(all)
 }
 
-/// If the expression calls a similarity operator of `pg_trgm`, returns the names of the operator and of its commutator,
-/// and the two operands.
-pub fn similarity_call(expr: &Expr) -> Option<([&'static str; 2], &Expr, &Expr)> {
+/// The names of the operators of `ltree`. Their symbols would be taken for those of arrays and texts.
+const IS_ANCESTOR: &str = "is an ancestor of";
+const IS_DESCENDANT: &str = "is a descendant of";
+const MATCHES_PATTERN: &str = "matches the lquery";
+
+/// If the expression calls an operator of `pg_trgm` or `ltree` that an index can serve, returns the names of the operator
+/// and of its commutator, and the two operands.
+pub fn extension_call(expr: &Expr) -> Option<([&'static str; 2], &Expr, &Expr)> {
     let ExprKind::Func(call) = &expr.kind else { return None };
     let [left, right, ..] = &call.args[..] else { return None };
     let names = match extensions::symbol(call.oid)? {
@@ -48,6 +54,9 @@ pub fn similarity_call(expr: &Expr) -> Option<([&'static str; 2], &Expr, &Expr)>
         "word_similarity_commutator_op" => ["%>", "<%"],
         "strict_word_similarity_op" => ["<<%", "%>>"],
         "strict_word_similarity_commutator_op" => ["%>>", "<<%"],
+        "ltree_isparent" => [IS_ANCESTOR, IS_DESCENDANT],
+        "ltree_risparent" => [IS_DESCENDANT, IS_ANCESTOR],
+        "ltq_regex" | "ltq_rregex" => [MATCHES_PATTERN; 2],
         _ => return None,
     };
     Some((names, left, right))
@@ -80,6 +89,40 @@ pub fn search_trigrams(operator: &str, operand: &Value, runtime: &Runtime<'_>) -
         Some(common) => Some(TermQuery::AtLeast(common, wanted.into_iter().collect())),
         None => Some(TermQuery::Any(Vec::new())),
     }
+}
+
+/// Returns whether the type is `ltree`.
+pub fn is_path(of: u32) -> bool {
+    extensions::base_type::exactly(of).is_some_and(|base| base.name == "ltree")
+}
+
+/// Returns the term of the path with these labels. It begins with the term of each ancestor.
+fn path_term(labels: &[&str]) -> Vec<u8> {
+    let bytes = labels.iter().flat_map(|label| label.bytes().chain([b'.']));
+    std::iter::once(b'.').chain(bytes).take(MAX_TERM_BYTES).collect()
+}
+
+/// Returns the term of an `ltree` value. NULL has none.
+pub fn path(value: &Value) -> Option<Vec<u8>> {
+    value.as_str().map(|path| path_term(&ltree::labels(path)))
+}
+
+/// Returns whether [`search_paths`] supports this operator.
+pub fn serves_paths(operator: &str) -> bool {
+    matches!(operator, IS_ANCESTOR | IS_DESCENDANT | MATCHES_PATTERN)
+}
+
+/// Returns the search of an index for `path OPERATOR operand`. Returns `None` if the index cannot help.
+pub fn search_paths(operator: &str, operand: &Value) -> Option<TermQuery> {
+    let labels = match operator {
+        MATCHES_PATTERN => ltree::fixed_labels(operand.as_str()?),
+        _ => ltree::labels(operand.as_str()?),
+    };
+    if operator != IS_ANCESTOR {
+        return (!labels.is_empty()).then(|| TermQuery::Prefix(path_term(&labels)));
+    }
+    let ancestors = BTreeSet::from_iter((0..=labels.len().min(MAX_TERM_BYTES)).map(|count| path_term(&labels[..count])));
+    Some(TermQuery::Any(ancestors.into_iter().map(TermQuery::Term).collect()))
 }
 
 /// Returns whether [`scalar`] supports the type.

@@ -85,7 +85,12 @@ fn received<'a>(bytes: &mut Recv<'a>) -> Result<&'a str> {
     }
 }
 
-fn labels(path: &str) -> Vec<&str> {
+/// Returns the labels with which each path that matches an `lquery` begins.
+pub(crate) fn fixed_labels(pattern: &str) -> Vec<&str> {
+    pattern.split('.').take_while(|item| item.chars().all(word::is_label_letter)).collect()
+}
+
+pub(crate) fn labels(path: &str) -> Vec<&str> {
     if path.is_empty() { Vec::new() } else { path.split('.').collect() }
 }
 

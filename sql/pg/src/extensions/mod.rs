@@ -17,7 +17,7 @@ mod btree_gist;
 mod citext;
 mod fuzzystrmatch;
 mod hstore;
-mod ltree;
+pub(crate) mod ltree;
 mod pg_stat_statements;
 pub(crate) mod pg_trgm;
 mod pgcrypto;

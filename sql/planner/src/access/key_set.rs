@@ -113,6 +113,7 @@ impl<'a> ScanPlanner<'a> {
             TermKind::Spatial => spatial_terms::serves(index.keys[key].ty, operator, operand.ty),
             TermKind::Ranges => pg::extents::serves(operator),
             TermKind::Trigrams => pg::eval::class_terms::serves_trigrams(operator),
+            TermKind::Path => pg::eval::class_terms::serves_paths(operator),
             TermKind::Scalar => matches!(predicate.test, Test::Compare(Strategy::Equal, _)),
         })?;
         let search = TermSearch {

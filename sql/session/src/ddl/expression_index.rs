@@ -213,8 +213,9 @@ async fn has_class_terms(gateway: &Gateway, create: &CreateIndex, index: &Expres
     if create.exclusion.is_some() {
         return Ok(create.method != "btree");
     }
-    let has_range = index.keys.iter().any(|key| pg::extents::is_range(key.column_type.pg_type.oid()));
-    let is_useful = (has_range && matches!(create.method.as_str(), "gist" | "spgist"))
+    let mut types = index.keys.iter().map(|key| key.column_type.pg_type.oid());
+    let has_range_or_path = types.any(|of| pg::extents::is_range(of) || pg::eval::class_terms::is_path(of));
+    let is_useful = (has_range_or_path && matches!(create.method.as_str(), "gist" | "spgist"))
         || create
             .keys
             .iter()

@@ -179,6 +179,8 @@ pub enum TermKind {
     Ranges,
     /// The terms are the trigrams of a text, including those that similarity counts ([`pg::eval::class_terms`]).
     Trigrams,
+    /// The only term is the start of an `ltree` ([`pg::eval::class_terms`]).
+    Path,
     /// The only term is derived from the whole value ([`pg::eval::class_terms`]).
     Scalar,
 }
@@ -200,6 +202,7 @@ impl TermKind {
                 pg::oid::TEXT | pg::oid::VARCHAR => scalar,
                 _ if index.method() == "hash" => scalar,
                 _ if pg::extents::is_range(of) => Some(TermKind::Ranges),
+                _ if pg::eval::class_terms::is_path(of) => Some(TermKind::Path),
                 _ => TermKind::of(IndexEntryKind::SpatialTerms, of).or(scalar),
             }
         };
@@ -293,6 +296,7 @@ impl IndexExpressions {
                 TermKind::Spatial => pg::spatial_terms::of(&value),
                 TermKind::Ranges => pg::extents::terms(key.gives().pg_type.oid(), &value),
                 TermKind::Trigrams => pg::eval::class_terms::trigrams(&value)?,
+                TermKind::Path => pg::eval::class_terms::path(&value).into_iter().collect(),
                 TermKind::Scalar => {
                     pg::eval::class_terms::scalar(key.gives().pg_type.oid(), &value)?.into_iter().collect()
                 }
