@@ -38,6 +38,7 @@ ALTER LARGE OBJECT 4001 OWNER TO lo_owner;
 GRANT SELECT ON LARGE OBJECT 4002 TO lo_reader;
 GRANT INSERT ON LARGE OBJECT 4002 TO lo_reader;
 \dl+
+SELECT objid, refobjid::regrole, deptype FROM pg_shdepend WHERE classid = 'pg_largeobject'::regclass AND refobjid::regrole::text LIKE 'lo\_%' ORDER BY 1;
 SET ROLE lo_reader;
 SELECT lo_get(4002, 0, 5);
 SELECT lo_get(4001);

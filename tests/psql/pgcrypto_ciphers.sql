@@ -25,3 +25,7 @@ SELECT pgp_sym_decrypt('\xc30d040903023dc95555e076e52465d245019672a80d7ad54423fc
 SELECT pgp_sym_decrypt('\xc31d04070102eeb389d64df253b1988d7ed3c0806b89fdc3c9a831b14701aed24b0143a88295ed493e9bc9ea10dac5092e843d0f0be5df8c946531128800746dba4ef60497ccb2eb3acafe7f5b0f6493e7f2a434af05533dd98083e4d37d1702870140567bf5dd109f7ca21a', 'pw');
 SELECT pgp_sym_decrypt('\xc30d040803025b9ed1eb676d060e7ac929d1b5d28d3d48fecf98a4fb427c25c8981f33619216bf808dbf6b06bc947ffcc901d7a2ad86efe5d3ad', 'pw');
 SELECT pgp_sym_decrypt('\xc30d04070302e3b53b055449d3587ed23201184dd6a565dc5faeadda31cb7f038c48cd87df5b7d8cf0577a9c5bf333989e2444743f0bb0a4bf344198eccc7a9a26c681', 'other');
+SELECT encrypt('foo', '0123456789', '3des'), encode(decrypt_iv('\x50735067b073bb93', '0123456', 'abcd', '3des'), 'escape');
+SELECT pgp_sym_decrypt(pgp_sym_encrypt('Secret.', 'key', 'cipher-algo=3des, sess-key=1'), 'key');
+SELECT crypt('', '$1$Szzz0yzz'), crypt('a password of more than sixteen bytes', '$1$ab$'), crypt('é', '$1$0123456789');
+SELECT h = crypt('secret', h), length(h) FROM crypt('secret', gen_salt('md5')) h;

@@ -16,6 +16,7 @@ COMMENT ON STATISTICS by_city IS 'a city has few codes';
 ANALYZE places;
 SELECT stxname, stxrelid::regclass, stxstattarget, stxkeys, stxkind, obj_description(oid, 'pg_statistic_ext') FROM pg_statistic_ext ORDER BY 1;
 SELECT pg_get_statisticsobjdef(oid), pg_get_statisticsobjdef_columns(oid), pg_get_statisticsobjdef_expressions(oid) FROM pg_statistic_ext ORDER BY stxname;
+ALTER STATISTICS by_city SET STATISTICS -1;
 CREATE SCHEMA plans;
 CREATE ROLE analyst;
 ALTER STATISTICS by_city RENAME TO by_town;

@@ -76,6 +76,11 @@ impl Metadata {
         catalog.is_superuser() || held() & privileges == privileges
     }
 
+    /// Returns whether the role owns the object, or has or has granted a privilege on it.
+    pub fn mentions(&self, role: u32) -> bool {
+        self.owner == role || self.acl.as_ref().is_some_and(|acl| acl.mentions(role))
+    }
+
     /// Gives the object a new owner, who also replaces the old one in the ACL.
     pub fn transfer(&mut self, to: u32) {
         let old = std::mem::replace(&mut self.owner, to);

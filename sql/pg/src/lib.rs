@@ -65,7 +65,7 @@ pub use analyze::{
 };
 pub use analyze::{
     casts::REPLACES_CONVERSION,
-    generated_definitions::{STATISTICS_COLUMNS, STATISTICS_DEFINITION},
+    generated_definitions::{STATISTICS_COLUMNS, STATISTICS_DEFINITION, STATISTICS_EXPRESSIONS},
 };
 pub use catalog::{
     aliases, analyzer_catalog,

@@ -141,6 +141,29 @@ public class FirstJdbc {
             are(statement.executeQuery("SELECT name FROM names ORDER BY 1"), "name", "Ada", "Eve");
             c.commit();
         });
+        STEPS.put("large objects", (c, m) -> {
+            c.setAutoCommit(false);
+            c.createStatement().execute("CREATE TABLE scan (image oid, note oid)");
+            var image = new byte[100_000];
+            new Random(1).nextBytes(image);
+            var insert = c.prepareStatement("INSERT INTO scan VALUES (?, ?)");
+            insert.setBlob(1, new java.io.ByteArrayInputStream(image));
+            insert.setClob(2, new java.io.StringReader("Grüße"), 5);
+            insert.execute();
+            c.commit();
+            var row = c.createStatement().executeQuery("TABLE scan");
+            row.next();
+            same(Arrays.equals(row.getBlob(1).getBinaryStream().readAllBytes(), image), true);
+            row.getBlob(1).truncate(3000);
+            same(List.of(row.getBlob(1).length(), row.getClob(2).getSubString(1, 2)), List.of(3000L, "Gr"));
+            c.rollback();
+        });
+        STEPS.put("strings for an enum, by a cast", (c, m) -> {
+            c.createStatement().execute("CREATE CAST (varchar AS kind) WITH INOUT AS IMPLICIT");
+            var insert = c.prepareStatement("INSERT INTO book (kind) VALUES (?) RETURNING kind");
+            insert.setString(1, "prose");
+            for (int n = 0; n < 7; n++) are(insert.executeQuery(), "kind", "prose");
+        });
         STEPS.put("alter", (c, m) -> {
             c.createStatement().execute("ALTER TABLE book DROP author, ALTER price TYPE numeric(12, 3)");
             are(m.getColumns(null, "public", "book", "price"), "ORDINAL_POSITION COLUMN_SIZE DECIMAL_DIGITS", "2 12 3");

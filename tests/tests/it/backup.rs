@@ -23,6 +23,10 @@ const SCHEMA: &str = "
     CREATE FUNCTION noted() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO notes VALUES (NEW.name); RETURN NEW; END';
     CREATE TRIGGER noted AFTER INSERT ON people FOR EACH ROW EXECUTE FUNCTION noted();
     CREATE VIEW glad AS SELECT name FROM people WHERE mood = 'glad';
+    CREATE CAST (varchar AS mood) WITH INOUT AS IMPLICIT;
+    CREATE STATISTICS pairs ON name, mood FROM people;
+    CREATE TEXT SEARCH CONFIGURATION words (COPY = english);
+    SELECT lo_from_bytea(4711, 'a photo');
     CREATE USER ann;
     GRANT SELECT ON glad TO ann;
     CREATE TEMPORARY TABLE scratch AS SELECT 1 AS one";
@@ -75,11 +79,14 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
     verify().unwrap();
 
     restore(to).unwrap();
-    rows(&new, "INSERT INTO people (name, mood) VALUES ('Cy', 'glad'); CREATE TABLE t ()").await;
+    rows(&new, "INSERT INTO people (name, mood) VALUES ('Cy', 'glad'::varchar); CREATE TABLE t ()").await;
     assert!(restore(to).unwrap().contains("restored before"));
     assert_eq!(rows(&new, "SELECT string_agg(note, ' ' ORDER BY note) FROM notes").await, "Ada Bob Cy");
     let unchanged = "SELECT count(*) FROM history JOIN people ON was = people AND version = people.xmin";
     assert_eq!(rows(&new, unchanged).await, "2");
+    let objects =
+        "SELECT concat(encode(lo_get(4711), 'escape'), to_tsvector('words', 'cats'), stxname) FROM pg_statistic_ext";
+    assert_eq!(rows(&new, objects).await, "a photo'cat':1pairs");
     assert_eq!(refusal(&new, "INSERT INTO people (name) VALUES ('Ada')").await, "23505");
     assert_eq!(refusal(&new, "INSERT INTO stays VALUES ('[4,6)')").await, "23P01");
     assert_eq!(rows(&new, "SELECT count(*) FROM pg_class WHERE relname = 'scratch'").await, "0");

@@ -40,8 +40,6 @@ pub(super) fn expression_of(oid: u32) -> String {
 const DESCRIBE_OBJECT: u32 = 3537;
 const RELATION_IS_UPDATABLE: u32 = 3842;
 const COLUMN_IS_UPDATABLE: u32 = 3843;
-/// The oid in `pg_proc` of `pg_get_statisticsobjdef_expressions`.
-const STATISTICS_EXPRESSIONS: u32 = 6173;
 
 /// The bits for UPDATE, INSERT and DELETE in the result of `pg_relation_is_updatable`.
 const ALL_CHANGES: i32 = 1 << 2 | 1 << 3 | 1 << 4;
@@ -136,7 +134,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_get_serial_sequence", |names, a| names.serial_sequence(&a[0], &a[1])),
     ("pg_get_statisticsobjdef", |names, a| names.inquire(pg::STATISTICS_DEFINITION, &a[0], a)),
     ("pg_get_statisticsobjdef_columns", |names, a| names.inquire(pg::STATISTICS_COLUMNS, &a[0], a)),
-    ("pg_get_statisticsobjdef_expressions", |names, a| names.inquire(STATISTICS_EXPRESSIONS, &a[0], a)),
+    ("pg_get_statisticsobjdef_expressions", |names, a| names.inquire(pg::STATISTICS_EXPRESSIONS, &a[0], a)),
     ("pg_get_triggerdef", |names, a| shown(&names.0, DefinitionFunction::Trigger, a)),
     ("pg_get_userbyid", |names, a| {
         let oid = number(&a[0]).unwrap_or(0);

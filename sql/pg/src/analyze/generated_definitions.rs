@@ -20,6 +20,8 @@ use crate::{
 pub const STATISTICS_DEFINITION: u32 = 3415;
 /// The `pg_proc.oid` of `pg_get_statisticsobjdef_columns`.
 pub const STATISTICS_COLUMNS: u32 = 6174;
+/// The `pg_proc.oid` of `pg_get_statisticsobjdef_expressions`.
+pub const STATISTICS_EXPRESSIONS: u32 = 6173;
 /// The `pg_proc.oid` of `pg_describe_object`.
 const DESCRIBE_OBJECT: u32 = 3537;
 
@@ -101,7 +103,11 @@ impl AnalyzerCatalog {
             return Err(gone());
         };
         let columns = row.keys.iter().filter_map(|number| relation.column(*number)).map(|column| column.name.as_str());
-        let columns = Vec::from_iter(columns.chain(row.exprs.iter().map(|_| "expr"))).join("_");
+        let expressions = match self.inquire(STATISTICS_EXPRESSIONS, &[Value::Oid(row.oid)], &[])? {
+            Value::Array(all) => all.values.len(),
+            _ => 0,
+        };
+        let columns = Vec::from_iter(columns.chain(std::iter::repeat_n("expr", expressions))).join("_");
         let labels =
             (0..=taken.len()).map(|number| if number == 0 { "stat".to_owned() } else { format!("stat{number}") });
         let mut names = labels.map(|label| rupg_catalog::names::make_object_name(table, Some(&columns), Some(&label)));

@@ -69,6 +69,9 @@ pub(crate) fn worded(error: Error) -> Error {
     if let Some(older) = super::older_wording::of(&error) {
         return older;
     }
+    if error.message() == "cannot create extended statistics on a single non-virtual column" {
+        return Error::new(SqlState::INVALID_OBJECT_DEFINITION, "extended statistics require at least 2 columns");
+    }
     let detail = error.detail().unwrap_or_default();
     if detail.contains("INSERT/UPDATE/DELETE/MERGE RETURNING") {
         let detail = detail.replace("/MERGE", "");

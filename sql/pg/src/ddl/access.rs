@@ -89,7 +89,10 @@ impl Class {
 
     fn of(object_type: ObjectType) -> Result<Self> {
         let known = CLASSES.iter().find(|(_, known, _)| *known == object_type).map(|(class, ..)| *class);
-        known.ok_or_else(|| not_yet("an owner or a privilege of this kind of object"))
+        known.ok_or_else(|| match super::tag::missing_kind(object_type) {
+            Some(kind) => not_yet(&format!("an owner or a privilege of an object of the kind {kind}")),
+            None => not_yet("a privilege on a setting"),
+        })
     }
 }
 

@@ -113,7 +113,12 @@ pub(super) fn of_definition(node: &Node) -> Result<Option<&'static str>> {
         kinds.iter().find(|(known, _)| *known == kind).map(|(_, tags)| tags[verb as usize])
     };
     let missing = match node {
+        Node::CommentStmt(comment) if let Some(kind) = missing_kind(comment.objtype) => {
+            return Err(not_yet(&format!("COMMENT ON {kind}")));
+        }
         Node::CommentStmt(_) => return Ok(Some("COMMENT")),
+        Node::DefineStmt(define) if define.kind == O::OBJECT_TYPE => Some("CREATE TYPE of a base type or a shell type"),
+        Node::AlterTypeStmt(_) => Some("ALTER TYPE … SET of the properties of a base type"),
         Node::AlterObjectDependsStmt(_) => Some("ALTER … DEPENDS ON EXTENSION"),
         Node::AlterTableMoveAllStmt(_) => Some("ALTER … ALL IN TABLESPACE"),
         Node::ImportForeignSchemaStmt(_) => Some("IMPORT FOREIGN SCHEMA"),
@@ -129,6 +134,11 @@ pub(super) fn of_definition(node: &Node) -> Result<Option<&'static str>> {
         _ => tag(UNSUPPORTED),
     };
     missing.map_or_else(|| Ok(tag(SUPPORTED)), |name| Err(not_yet(name)))
+}
+
+/// Returns the keywords for a kind of object that FlareDB lacks, such as `EVENT TRIGGER`.
+pub(super) fn missing_kind(kind: O) -> Option<&'static str> {
+    UNSUPPORTED.iter().find(|(known, _)| *known == kind)?.1[Verb::Drop as usize].strip_prefix("DROP ")
 }
 
 /// Returns the kind of object that an `ALTER … RENAME` names after ALTER. For example, for ALTER TABLE … RENAME COLUMN

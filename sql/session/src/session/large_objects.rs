@@ -351,7 +351,7 @@ impl Session {
     /// deletes them and revokes the role's privileges on all others.
     pub(super) async fn disown_large_objects(&mut self, role: u32, heir: Option<u32>) -> SqlResult<()> {
         let catalog = self.snapshot();
-        for (oid, _) in self.large_objects().await?.list(|own| mentions(own, role)).await? {
+        for (oid, _) in self.large_objects().await?.list(|own| own.mentions(role)).await? {
             let objects = self.lock_large_object(oid).await?;
             let Some(mut metadata) = objects.metadata(oid).await? else { continue };
             match (metadata.owner == role, heir) {
@@ -387,7 +387,7 @@ impl Session {
                 continue;
             };
             for database in &databases {
-                let found = LargeObjects::new(txn.clone(), database.id).list(|own| mentions(own, role)).await?;
+                let found = LargeObjects::new(txn.clone(), database.id).list(|own| own.mentions(role)).await?;
                 let line = |(oid, own): &(u32, Metadata)| {
                     format!("{} large object {oid}", if own.owner == role { "owner of" } else { "privileges for" })
                 };
@@ -409,10 +409,6 @@ impl Session {
         }
         Ok(())
     }
-}
-
-fn mentions(metadata: &Metadata, role: u32) -> bool {
-    metadata.owner == role || metadata.acl.as_ref().is_some_and(|acl| acl.mentions(role))
 }
 
 /// Writes to a locked object. Fails with 22023 if it would grow beyond the maximum length.

@@ -4,10 +4,13 @@ use catalog::{
     CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
     large_object::{LargeObjects, PG_LARGEOBJECT},
+    role::LAST_SYSTEM_OID,
     system::{PG_CATALOG, privileges, table::SystemTable},
 };
 use pg::Value;
 
+/// `pg_class.oid` of `pg_authid`.
+const PG_AUTHID: u32 = 1260;
 /// The maximum number of bytes of a scan of `pg_largeobject`, whose rows are all held in memory.
 const MAX_PAGE_TABLE_BYTES: usize = 256 << 20;
 /// The memory that a row of `pg_largeobject` takes besides its data, in bytes.
@@ -48,9 +51,32 @@ pub async fn pages(objects: &LargeObjects, with_data: bool) -> SqlResult<SystemT
 pub async fn with_comments(descriptions: &SystemTable, objects: &LargeObjects) -> SqlResult<Option<SystemTable>> {
     let row = |(oid, text)| vec![Value::Oid(oid), Value::Oid(PG_LARGEOBJECT), Value::Int4(0), Value::Text(text)];
     let rows = Vec::from_iter(objects.comments().await?.into_iter().map(row));
-    Ok((!rows.is_empty()).then(|| {
-        let mut table = descriptions.clone();
+    Ok(extended(descriptions, rows))
+}
+
+/// Returns a copy of `pg_shdepend` with the owners and grantees of large objects, or `None` if there are none.
+pub async fn with_roles(
+    uses: &SystemTable,
+    objects: &LargeObjects,
+    snapshot: &CatalogSnapshot,
+) -> SqlResult<Option<SystemTable>> {
+    let roles = Vec::from_iter(snapshot.roles().iter().map(|role| role.oid).filter(|role| *role > LAST_SYSTEM_OID));
+    let mut rows = Vec::new();
+    for (oid, own) in objects.list(|own| roles.iter().any(|role| own.mentions(*role))).await? {
+        rows.extend(roles.iter().filter(|role| own.mentions(**role)).map(|role| {
+            let [database, class, object, roles, user] =
+                [snapshot.own_database().oid, PG_LARGEOBJECT, oid, PG_AUTHID, *role].map(Value::Oid);
+            let kind = Value::Char(if *role == own.owner { b'o' } else { b'a' });
+            vec![database, class, object, Value::Int4(0), roles, user, kind]
+        }));
+    }
+    Ok(extended(uses, rows))
+}
+
+fn extended(table: &SystemTable, rows: Vec<Vec<Value>>) -> Option<SystemTable> {
+    (!rows.is_empty()).then(|| {
+        let mut table = table.clone();
         table.extend(rows);
         table
-    }))
+    })
 }

@@ -57,6 +57,9 @@ pub async fn of_scan(
     }
     let table = system::table(snapshot, schema, name)?;
     let table = table.ok_or_else(|| SqlError::unsupported(format!("{schema}.{name}")))?;
+    if name == "pg_shdepend" {
+        return Ok(large_objects::with_roles(&table, &objects(), snapshot).await?.map_or(table, Arc::new));
+    }
     if name == "pg_description" {
         return Ok(large_objects::with_comments(&table, &objects()).await?.map_or(table, Arc::new));
     }

@@ -171,7 +171,10 @@ impl AnalyzerCatalog {
         }
         let facts = SessionSnapshot::without_path();
         let _types = Runtime::naming(&facts, self);
-        let others = Vec::from_iter((cast.func != 0 && has_string_side(cast)).then(|| REPLACES_CONVERSION.to_owned()));
+        let is_used = [cast.source, cast.target].iter().all(|of| types::base(*of) == *of);
+        let others = Vec::from_iter(
+            (is_used && cast.func != 0 && has_string_side(cast)).then(|| REPLACES_CONVERSION.to_owned()),
+        );
         let (schema, name) = (String::new(), String::new());
         Some(Object { kind: ObjectKind::Cast, schema, name, others, rule_of: None, tables, objects })
     }
@@ -212,16 +215,19 @@ impl AnalyzerCatalog {
 
     /// Runs CREATE CAST or COMMENT ON CAST, and returns its warnings. Returns `None` for any other statement.
     pub(crate) fn run_cast_statement(&mut self, node: &Node, facts: &SessionSnapshot) -> Result<Option<Vec<Error>>> {
-        match node {
-            Node::CreateCastStmt(create) => self.create_cast(create, facts).map(Some),
+        let warnings = match node {
+            Node::CreateCastStmt(create) => self.create_cast(create, facts)?,
             Node::CommentStmt(comment) if comment.objtype == ObjectType::OBJECT_CAST => {
                 let found = ObjRef::new(PG_CAST, self.find_cast(comment.object.as_ref(), facts)?);
                 let text = comment.comment.as_deref().filter(|text| !text.is_empty());
                 self.catalog_mut().set_description(found, text.map(str::to_owned));
-                Ok(Some(Vec::new()))
+                Vec::new()
             }
-            _ => Ok(None),
-        }
+            _ => return Ok(None),
+        };
+        // Like any other change, this one ends `hide_until_changed`.
+        self.forget_types();
+        Ok(Some(warnings))
     }
 
     fn create_cast(&mut self, create: &CreateCastStmt, facts: &SessionSnapshot) -> Result<Vec<Error>> {
@@ -273,11 +279,12 @@ impl AnalyzerCatalog {
             let message = format!("cast from type {source} to type {target} already exists");
             return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
         }
-        check_supported(cast, &self.casts)?;
-        Ok(side_of_kind(b'd').map(|(side, _)| {
-            let message = format!("cast will be ignored because the {side} data type is a domain");
-            Error::new(SqlState::WRONG_OBJECT_TYPE, message)
-        }))
+        let is_extension = |(_, of): &(&str, u32)| base_type::exactly(*of).is_some();
+        let Some((side, _)) = side_of_kind(b'd').filter(|side| !is_extension(side)) else {
+            return check_supported(cast, &self.casts).map(|()| None);
+        };
+        let message = format!("cast will be ignored because the {side} data type is a domain");
+        Ok(Some(Error::new(SqlState::WRONG_OBJECT_TYPE, message)))
     }
 
     /// Resolves the two type names in `(source AS target)`.

@@ -103,6 +103,16 @@ fn retyped(operand: Node, to: u32) -> Node {
     })
 }
 
+/// Guesses the types of the operands that the analyser has not reached. It compares the items of a list one by one, and
+/// unites the branches of a query two by two, so it reaches the later ones only when the earlier ones have their casts.
+fn completed(rule: &Rule, known: &[Option<u32>]) -> Vec<u32> {
+    let guess = match (rule, known) {
+        (Rule::Operator(_), [_, Some(second), ..]) => *second,
+        _ => oid::UNKNOWN,
+    };
+    known.iter().map(|of| of.unwrap_or(guess)).collect()
+}
+
 /// Gives each output column its name as an alias, which a probe around its expression would hide.
 fn pin_names(node: &mut Node) {
     if let Node::ResTarget(target) = node
@@ -132,12 +142,12 @@ impl Subject<'_> {
     }
 
     /// Calls `visit` for each site of `tree` to which a cast may apply, with the number of its first operand, and with
-    /// the types of its operands if all are known.
+    /// the types of its operands as far as they are known.
     pub(super) fn each_candidate(
         &self,
         tree: &mut Node,
         (chooser, types): (&Chooser<'_>, &OperandTypes),
-        visit: &mut dyn FnMut(Site<'_>, usize, Option<Vec<u32>>),
+        visit: &mut dyn FnMut(Site<'_>, usize, Vec<Option<u32>>),
     ) {
         let mut next = 0;
         each_site(tree, self.results, chooser.env, &mut |site| {
@@ -163,7 +173,7 @@ impl Subject<'_> {
         let (mut tree, mut probes) = (tree.clone(), Vec::new());
         pin_names(&mut tree);
         self.each_candidate(&mut tree, (chooser, types), &mut |site, first, known| {
-            let chosen = known.and_then(|known| chooser.conversions(&site.rule, &known).ok()).unwrap_or_default();
+            let chosen = chooser.conversions(&site.rule, &completed(&site.rule, &known)).unwrap_or_default();
             for (at, operand) in site.operands.into_iter().enumerate().filter(|(_, it)| self.evident_type(it).is_none())
             {
                 let to = match site.rule {

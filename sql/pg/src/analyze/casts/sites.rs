@@ -2,14 +2,14 @@
 
 use rupg_analyze::{Context, Env, figure_colname, types};
 use rupg_sql::nodes::{
-    A_Expr, A_Expr_Kind, CaseExpr, FuncCall, InsertStmt, List, Node, RangeVar, ResTarget, SelectStmt, SetOperation,
-    SubLink, TypeCast,
+    A_Expr, A_Expr_Kind, CaseExpr, CommonTableExpr, FuncCall, InsertStmt, List, Node, RangeVar, ResTarget, SelectStmt,
+    SetOperation, SubLink, TypeCast,
 };
 use rupg_types::oid;
 
 use crate::{
     analyze::binding::source::parse_tree,
-    compat::source::scope::{is_star, strings},
+    compat::source::scope::{Scope, is_star, strings},
     parse::in_lists::children,
 };
 
@@ -462,8 +462,15 @@ impl Walk<'_> {
         }
         let mut to = Self::inserted_types(&table, &mut insert.cols);
         let Some(Node::SelectStmt(select)) = &mut insert.selectStmt else { return };
+        let mut scope = Scope::new(self.env, &[]);
+        for query in insert.withClause.iter().flat_map(|with| &with.ctes) {
+            if let Some(Node::CommonTableExpr(query)) = query {
+                scope.queries.push(CommonTableExpr::clone(query));
+            }
+        }
         let first_width = branches(select).into_iter().next().and_then(columns).map(|all| all.len());
-        to.truncate(first_width.unwrap_or(to.len()));
+        let counted = || scope.select_output(select).into_iter().collect::<Option<Vec<_>>>().map(|names| names.len());
+        to.truncate(first_width.or_else(counted).unwrap_or(to.len()));
         if select.larg.is_none() && first_width.is_some() && !(0..to.len()).any(|at| reads_output(select, at)) {
             self.select_conditions(select);
             return self.assign_outputs(select, &to);

@@ -136,6 +136,7 @@ impl AnalyzerCatalog {
             let is_explicit = matches!(site.rule, Rule::Target(_, rupg_analyze::Context::Explicit));
             // The analyser itself converts through text, where that is written out.
             let is_needed = |it: &Conversion<'_>| !is_explicit || it.cast.func != 0 || !has_string_side(it.cast);
+            let known = known.into_iter().collect::<Option<Vec<_>>>();
             match known.filter(|_| outcome.is_ok()).map(|known| chooser.conversions(&site.rule, &known)) {
                 Some(Ok(chosen)) => converted.extend(site.operands.iter().zip(chosen).filter_map(|(operand, own)| {
                     own.filter(is_needed).map(|own| (Node::clone(operand), own, site.placement))

@@ -178,7 +178,8 @@ impl<'a> Scope<'a> {
         })
     }
 
-    fn select_output(&self, select: &SelectStmt) -> Columns {
+    /// The result columns of a query.
+    pub(crate) fn select_output(&self, select: &SelectStmt) -> Columns {
         let mut inner = Scope { items: select.fromClause.iter().flatten().cloned().collect(), ..self.clone() };
         for query in select.withClause.iter().flat_map(|with| &with.ctes) {
             if let Some(Node::CommonTableExpr(query)) = query {

@@ -119,8 +119,10 @@ impl Generator {
             1 => vec![
                 sql!("CREATE TYPE public.{} AS (n int)", other),
                 sql!("CREATE FUNCTION public.to_{}(int) RETURNS public.{} RETURN ROW($1)::public.{}", other, other, other),
-                sql!("CREATE CAST (int AS public.{}) WITH FUNCTION public.to_{}(int)", other, other),
-                sql!("SELECT x.n::int::public.{} FROM {} x ORDER BY 1", other, table),
+                sql!("CREATE CAST (int AS public.{}) WITH FUNCTION public.to_{}(int) AS ASSIGNMENT", other, other),
+                sql!("CREATE TABLE public.{}_rows AS SELECT x.n::int::public.{} AS pair FROM {} x", other, other, table),
+                sql!("INSERT INTO public.{}_rows SELECT DISTINCT x.n::int FROM {} x", other, table),
+                sql!("SELECT * FROM public.{}_rows ORDER BY 1", other),
             ],
             1 => vec![
                 sql!("CREATE TEXT SEARCH CONFIGURATION public.{} (COPY = english)", other),
