@@ -62,3 +62,19 @@ INSERT INTO people VALUES ('(Joe,Blow)');
 ALTER TABLE fullname ADD suffix text;
 SELECT name, (name).last FROM people;
 DISCARD TEMPORARY;
+
+-- The table of a stored row type has expressions of its own.
+CREATE TABLE part (id int PRIMARY KEY CHECK (id > 0), name text DEFAULT 'none', size int GENERATED ALWAYS AS (length(name)) STORED);
+CREATE TABLE old_part (was part CHECK ((was).id < 9));
+CREATE UNIQUE INDEX ON part (lower(name));
+INSERT INTO part VALUES (1);
+INSERT INTO part VALUES (0, 'a');
+INSERT INTO part VALUES (2, 'NONE');
+INSERT INTO old_part SELECT part FROM part;
+ALTER TABLE part ADD weight int CHECK (weight > 0);
+ALTER TABLE part RENAME name TO title;
+COPY part (id, title, weight) FROM STDIN;
+3	copy	5
+\.
+INSERT INTO old_part SELECT part FROM part WHERE id = 3;
+SELECT * FROM old_part ORDER BY 1;

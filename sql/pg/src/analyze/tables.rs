@@ -1,6 +1,6 @@
 //! Adds FlareDB's tables and sequences to the analyser catalog (`AnalyzerCatalog`).
 
-use rupg_catalog::{Column, NewRelation};
+use rupg_catalog::{Column, NewRelation, ObjRef, PG_CLASS, PG_TYPE, Target};
 use rupg_common::Result;
 use rupg_types::oid;
 
@@ -11,7 +11,7 @@ use crate::{
         analyzer_catalog::{NewColumn, UniqueKey},
         types,
     },
-    oids::{OWNER, oid_of},
+    oids::{OWNER, oid_of, row_type, row_type_array},
     parse::{
         collate,
         parsed::{parse, qualified, quoted},
@@ -42,6 +42,18 @@ impl AnalyzerCatalog {
         uniques: &[UniqueKey],
     ) -> Result<()> {
         self.add(id, name, (columns, uniques), None)
+    }
+
+    /// Removes the table with this id, so that it can be added in its present form. A catalog from
+    /// [`AnalyzerCatalog::with_types`] has the tables whose row types are stored.
+    pub fn remove_table(&mut self, id: u32) -> Result<()> {
+        let table = oid_of(id);
+        if self.catalog().relation(table).is_none() {
+            return Ok(());
+        }
+        let parts = [(PG_TYPE, row_type_array(table)), (PG_TYPE, row_type(table)), (PG_CLASS, table)];
+        let targets = parts.map(|(class, oid)| Target { object: ObjRef::new(class, oid), flags: 0, dependee: None });
+        self.catalog_mut().remove(&targets)
     }
 
     /// Adds a partitioned table, like `add_table`. `by` is the text after PARTITION BY.
