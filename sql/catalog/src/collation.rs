@@ -77,7 +77,7 @@ impl TableDescriptor {
 
     /// Returns true if the table has something that FlareDB versions without collations would misread.
     pub fn uses_collations(&self) -> bool {
-        let is_new = |oid: u32| !matches!(oid, oids::C_COLLATION | oids::POSIX_COLLATION);
+        let is_new = |oid: u32| !matches!(oid, oids::C_COLLATION | oids::POSIX_COLLATION | oids::UCS_BASIC_COLLATION);
         self.columns.iter().any(|own| own.collator.is_some() || self.declared_collation(own).is_some_and(is_new))
             || self.expressions().any(names_locale)
     }

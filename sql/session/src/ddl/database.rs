@@ -43,6 +43,7 @@ pub async fn run(
             let template = self::template(all, template.as_deref())?;
             let locale = locale.applied_to(all.database_locale(template.id))?;
             check_locale(all, &template, &locale)?;
+            let locale = storable(gateway, locale).await?;
             let is_utf8 = |name: &String| ["utf8", "utf-8", "unicode", "6"].contains(&name.to_lowercase().as_str());
             if let Some(encoding) = encoding.as_ref().filter(|encoding| !is_utf8(encoding)) {
                 return Err(SqlError::unsupported(format!("a database with the encoding {encoding}")));
@@ -126,6 +127,13 @@ fn mark_template(pending: &mut PendingDdl, database: &Database, is_template: boo
         pending.put_object(Arc::new(new));
     }
     Ok(())
+}
+
+/// Returns the locale to store for a new database. Until the cluster version allows collations, a locale that sorts by
+/// bytes becomes the default one, which is how the older nodes understand it.
+async fn storable(gateway: &Gateway, locale: DatabaseLocale) -> SqlResult<DatabaseLocale> {
+    let is_allowed = gateway.config().pd.cluster_version().await?.allows(proto::version::Feature::Collations);
+    Ok(if is_allowed || locale.collation()?.collator.is_some() { locale } else { DatabaseLocale::default() })
 }
 
 /// Returns the marks of a new database.

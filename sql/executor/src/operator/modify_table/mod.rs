@@ -177,7 +177,8 @@ impl ModifyTableCall<'_, '_> {
             && self.state.is_only_write
             && is_plain_insert(self.node)
             && !writes.pending.keys().any(|storage_id| self.session.reader.is_unpublished(*storage_id));
-        if !self.state.is_optimistic && !is_carried {
+        let is_opaque = writes.pending.values().any(|(target, _)| target.table.has_opaque_unique_keys());
+        if is_opaque || !(self.state.is_optimistic || is_carried) {
             self.verify_keys(false)?;
         }
         // A part of the statement that runs later must not be able to remove a conflict.
