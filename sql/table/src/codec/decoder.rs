@@ -127,6 +127,11 @@ impl RowDecoder {
         RowDecoder { key, fields }
     }
 
+    /// Returns whether a row's key has all the wanted columns.
+    pub fn reads_only_key(&self) -> bool {
+        self.fields.is_empty()
+    }
+
     /// Decodes the wanted columns into their slots in `out`. `value` is not read if the key has them all. Fails with
     /// XX001 if the row is corrupt.
     #[inline]

@@ -83,6 +83,11 @@ impl IndexCursor {
         IndexCursor { rows: [(key, value)].into(), ..IndexCursor::default() }
     }
 
+    /// Creates a cursor that returns these keys with empty values, and reads nothing.
+    pub fn of_bare_keys(keys: Vec<Bytes>) -> Self {
+        IndexCursor { rows: keys.into_iter().map(|key| (key, Bytes::new())).collect(), ..IndexCursor::default() }
+    }
+
     /// Returns the key if exactly one key remains to be read.
     pub fn single_key(&self) -> Option<&Bytes> {
         self.keys.front().filter(|_| self.keys.len() == 1)

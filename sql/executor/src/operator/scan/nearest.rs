@@ -133,11 +133,13 @@ impl NearestRows {
         found.map_or(Value::Null, |(distance, _)| distance.value())
     }
 
-    /// Returns a cursor over the next rows; `None` when all have been returned.
+    /// Returns a cursor over the next rows; `None` when all have been returned. Without `needs_rows`, the cursor may
+    /// return only their keys.
     pub(super) fn next_cursor(
         &mut self,
         node: NodeRef<Scan>,
         scan: &NearestScan,
+        needs_rows: bool,
         execution: &mut Execution,
     ) -> SqlResult<Option<IndexCursor>> {
         self.batch.clear();
@@ -165,6 +167,10 @@ impl NearestRows {
             }
         }
         let keys = self.batch.iter().map(|(_, key)| key.clone()).collect();
+        // An index that calls a user's function may have entries without rows.
+        if !needs_rows && !scan.index.calls_users() {
+            return Ok(Some(IndexCursor::of_bare_keys(keys)));
+        }
         let batch_rows = self.batch_rows;
         self.batch_rows = CURSOR_KEYS.min(batch_rows * GROWTH);
         Ok(Some(IndexCursor::of_keys(keys, batch_rows)))

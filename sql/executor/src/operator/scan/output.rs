@@ -70,6 +70,11 @@ impl Output {
         self.entry.is_some()
     }
 
+    /// Returns whether a row's key has everything that the scan outputs or tests.
+    pub(super) fn reads_only_key(&self) -> bool {
+        !self.has_system_columns && self.late.as_deref().into_iter().chain([&self.early]).all(RowDecoder::reads_only_key)
+    }
+
     /// Resets the state for a new run of the scan.
     pub(super) fn restart(&mut self) {
         self.locators.iter_mut().for_each(|locators| locators.given = None);
