@@ -23,7 +23,7 @@ pub(crate) mod pg_trgm;
 mod pgcrypto;
 pub(crate) mod unaccent;
 mod uuid_ossp;
-mod vector;
+pub(crate) mod vector;
 pub mod vector_index;
 
 use rupg_catalog::{Catalog, TsDictionary, TsTemplate};

@@ -283,14 +283,21 @@ pub(super) fn converts(from: u32, to: u32) -> bool {
     Precision::of_type(from).is_some() && Precision::of_type(to).is_some()
 }
 
+/// If `error` is about a type of pgvector that FlareDB lacks, returns its name as a missing feature.
+pub(crate) fn missing_type(error: &Error) -> Option<&'static str> {
+    (error.message() == "type \"sparsevec\" does not exist").then_some("the type sparsevec")
+}
+
 /// If the analyser has raised `error` because FlareDB lacks a part of pgvector, returns the name of that part.
 pub(super) fn missing_feature(error: &Error) -> Option<&'static str> {
     let names = |of: Precision| error.message().split([' ', '.', '(', ')', ',']).any(|word| word == of.name());
-    let state = error.state();
-    if state == SqlState::UNDEFINED_OBJECT && error.message() == "type \"sparsevec\" does not exist" {
-        return error.position().map(|_| "the type sparsevec");
+    // An error without a position comes from the input of `regtype`, by which clients look for optional types.
+    if error.position().is_some()
+        && let Some(missing) = missing_type(error)
+    {
+        return Some(missing);
     }
-    let is_mismatch = [SqlState::UNDEFINED_FUNCTION, SqlState::CANNOT_COERCE].contains(&state);
+    let is_mismatch = [SqlState::UNDEFINED_FUNCTION, SqlState::CANNOT_COERCE].contains(&error.state());
     (is_mismatch && names(Single) && names(Half)).then_some("an implicit cast from vector to halfvec in this place")
 }
 

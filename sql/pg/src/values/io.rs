@@ -28,7 +28,9 @@ pub fn named(text: &str, facts: &SessionSnapshot) -> Result<(u32, i32)> {
 
 /// Parses a type name into its oid and modifier. Unlike `named`, it also finds the user-defined types in `names`.
 pub fn named_among(text: &str, names: &AnalyzerCatalog, facts: &SessionSnapshot) -> Result<(u32, i32)> {
-    let (oid, type_mod) = rupg_analyze::parse_type(text, &Runtime::naming(facts, names))??;
+    let (oid, type_mod) = rupg_analyze::parse_type(text, &Runtime::naming(facts, names))?.map_err(|error| {
+        crate::extensions::vector::missing_type(&error).map_or(error, crate::parse::parsed::not_yet)
+    })?;
     catalog::check_modifier(oid, type_mod)?;
     Ok((oid, type_mod))
 }
