@@ -14,7 +14,6 @@ use rupg_sql::nodes::{Node, RangeTableFunc, RangeTableFuncCol};
 
 use super::source::scope::strings;
 use crate::{
-    functions::xpath::table::NAME,
     parse::{
         parsed::{not_yet, quoted},
         tokens::{Edits, Tokens},
@@ -22,6 +21,8 @@ use crate::{
     },
 };
 
+/// The name of the set-returning function.
+pub(crate) const NAME: &str = "xmltable_rows";
 /// The keywords that begin an option of a column, and the comma that ends the column.
 const OPTION_STARTS: [&str; 5] = ["path", "default", "not", "null", ","];
 /// The bytes that the type modifier of a character type adds to the length.

@@ -9,9 +9,8 @@ use super::{
     library::{Focus, Object},
     namespaces, syntax,
 };
+use crate::compat::xml_table::NAME;
 
-/// The function's name.
-pub(crate) const NAME: &str = "xmltable_rows";
 /// The function's made-up `pg_proc.oid`.
 pub(crate) const OID: u32 = 9980;
 
