@@ -26,7 +26,11 @@ use crate::{
 
 /// Returns the parse tree with its system tables redirected to their PostgreSQL 15 definitions, and the analyser
 /// catalog extended with those definitions.
-fn said<'a>(parsed: &'a ParsedStatement, names: Arc<AnalyzerCatalog>, path: &[String]) -> Result<(Cow<'a, Node>, Arc<AnalyzerCatalog>)> {
+fn said<'a>(
+    parsed: &'a ParsedStatement,
+    names: Arc<AnalyzerCatalog>,
+    path: &[String],
+) -> Result<(Cow<'a, Node>, Arc<AnalyzerCatalog>)> {
     if !parsed.text().to_ascii_lowercase().contains("pg_") {
         return Ok((Cow::Borrowed(&parsed.node), names));
     }
@@ -256,13 +260,16 @@ impl Statement {
         if let Some((written, edits)) = names.with_casts(parsed, &parameters, facts)? {
             return Self::by_rules(&written, names, declared, extended, facts).map_err(|error| edits.locate(error));
         }
-        let (node, names) = said(parsed, names, &facts.schemas)?;
+        let (mut node, names) = said(parsed, names, &facts.schemas)?;
         let rules = BoundRules::new(parsed.source().0, &names, facts)?;
-        let products = rules.rewrite(&node).map_err(pg15::worded)?;
+        let returning = rules.take_returning(node.to_mut(), &parameters).map_err(pg15::worded)?;
+        let Some(mut products) = rules.rewrite(&node).map_err(pg15::worded)? else { return Ok(None) };
+        returning.iter().try_for_each(|clause| clause.attach(&mut products))?;
         let statement = |product: &rupg_analyze::Product| {
             let query = rules.analyse(|runtime| rupg_analyze::analyze_product(product, runtime, &parameters));
             let mut query = query.map_err(pg15::worded)?;
             let authorship = rules.assign_privileges(&node, product, &mut query)?;
+            returning.iter().filter(|_| product.sets_tag).try_for_each(|clause| clause.complete(&mut query))?;
             crate::compat::rule_rows::compute_where_read(&mut query);
             let analysed = Self::analysed(parsed, &names, facts, declared, &authorship, |_| {
                 wait_policy::restore(query, &product.stmt, names.catalog())
@@ -272,7 +279,6 @@ impl Statement {
                 None => Err(not_yet("a rule that reads rows and writes none")),
             }
         };
-        let Some(products) = products else { return Ok(None) };
         let statements = products.iter().map(statement).collect::<Result<_>>()?;
         // Take the parameter types from the original statement, because the rules may drop every use of a parameter.
         let original = rupg_analyze::analyze(&node, &Runtime::naming(facts, &names), &parameters);

@@ -22,6 +22,7 @@ pub(crate) mod renames;
 pub(crate) mod row_domains;
 pub(crate) mod row_expansion;
 pub(crate) mod row_lists;
+pub(crate) mod rule_returning;
 pub(crate) mod rule_rows;
 pub(crate) mod set_values;
 pub(crate) mod source;

@@ -94,10 +94,16 @@ impl RuleDeparser<'_> {
         // as in `(SELECT …) UNION …`.
         let first_end = tokens.until(at + 1, &[]);
         at += usize::from(tokens.word(at) == "(" && (tokens.word(first_end) == ";" || first_end + 1 == end));
-        let mut actions = Vec::new();
+        let mut actions: Vec<String> = Vec::new();
         while !["", ")"].contains(&tokens.word(at)) && !tokens.is(at, &["nothing"]) {
             let end = tokens.until(at, &[]);
-            if at < end {
+            if crate::compat::rule_returning::is_marked(&tokens, at..end) {
+                let shown = self.query(source(&tokens, at..end))?;
+                let shown = Tokens::new(&shown);
+                let list = source(&shown, 1..items(&shown, 1).last().map_or(1, |item| item.end));
+                let action = actions.pop().ok_or_else(unsupported)?;
+                actions.push(format!("{action}\n  RETURNING {list}"));
+            } else if at < end {
                 actions.push(self.action(&Tokens::new(source(&tokens, at..end)))?);
             }
             at = end + 1;

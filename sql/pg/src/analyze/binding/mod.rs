@@ -25,6 +25,7 @@ mod range_table;
 mod references;
 mod rewrite;
 mod rule_privileges;
+mod rule_returning;
 mod rules;
 mod sites;
 pub(crate) mod source;

@@ -120,7 +120,7 @@ impl BoundRules<'_> {
     }
 
     /// The rules that a statement fires.
-    fn rules_of(&self, statement: &Node) -> Vec<&rupg_catalog::Rule> {
+    pub(super) fn rules_of(&self, statement: &Node) -> Vec<&rupg_catalog::Rule> {
         let runtime = Runtime::naming(&self.facts, &self.names);
         let fired =
             WriteParts::of(statement).and_then(|write| Some((relation_oid(&runtime, write.table)?, write.event)));

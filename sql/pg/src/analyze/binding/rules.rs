@@ -13,6 +13,7 @@ use rupg_pgcatalog::builtin::SessionType;
 use rupg_sql::nodes::Node;
 
 use super::references::Collector;
+use crate::compat::rule_returning::ReturningList;
 use crate::{
     AnalyzerCatalog, SessionSnapshot, catalog::aliases, oids::object_of, parse::parsed::not_yet, runtime::Runtime,
 };
@@ -33,22 +34,34 @@ pub(crate) struct BoundRules<'a> {
     pub(super) relations: BTreeMap<usize, u32>,
     /// The CREATE RULE texts of all rules, concatenated.
     texts: String,
+    /// The RETURNING lists of the rules, by the oid of the rule.
+    pub(super) returning: BTreeMap<u32, ReturningList>,
 }
 
 impl<'a> BoundRules<'a> {
     pub(crate) fn new(statement: &'a str, names: &AnalyzerCatalog, facts: &SessionSnapshot) -> Result<Self> {
         let (catalog, offset) = (names.catalog(), statement.len().max(MIN_OFFSET));
         let (mut names, mut texts) = (names.clone(), String::new());
-        let mut relations = BTreeMap::new();
+        let (mut relations, mut returning) = (BTreeMap::new(), BTreeMap::new());
         for rule in catalog.rules().filter(|rule| catalog.view_of_rule(rule.oid).is_none()) {
             let Rule { name, relation, event, instead, qualified, text, path, .. } = rule.clone();
             let start = offset + texts.len();
             relations.insert(start, relation);
             texts.extend([text.as_str(), "\n"]);
-            let moved = NewRule { name, relation, event, instead, qualified, text: " ".repeat(start) + &text, path };
+            let mut text = " ".repeat(start) + &text;
+            returning.extend(ReturningList::take(&mut text).map(|list| (rule.oid, list)));
+            let moved = NewRule { name, relation, event, instead, qualified, text, path };
             names.catalog_mut().create_rule(moved, true, &[], &[])?;
         }
-        Ok(BoundRules { statement, names, offset, relations, facts: facts.clone().with_markers(&texts), texts })
+        Ok(BoundRules {
+            statement,
+            names,
+            offset,
+            relations,
+            facts: facts.clone().with_markers(&texts),
+            texts,
+            returning,
+        })
     }
 
     /// Applies the rules to `statement`. Returns the statements that run in its place, or `None` if no rule applies.

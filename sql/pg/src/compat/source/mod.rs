@@ -80,7 +80,8 @@ fn queries(statement: &mut Node) -> Vec<&mut Node> {
 
 /// Returns true if the statement's text may need editing to work around the rupg library, because it has one of these:
 ///
-/// - a function in FROM;
+/// - the action of a rule;
+/// - a function or XMLTABLE in FROM;
 /// - `row.*` or a function call in VALUES;
 /// - DEFAULT in ON CONFLICT DO UPDATE;
 /// - a cast to a domain of `information_schema`;
@@ -89,6 +90,7 @@ fn queries(statement: &mut Node) -> Vec<&mut Node> {
 /// In a function body, `variable.*` may need editing too; the caller must check that.
 pub(crate) fn has_candidates(statement: &mut Node, env: &dyn Env) -> bool {
     let mut found = computed_fields::functions(env).next().is_some();
+    found |= matches!(statement, Node::RuleStmt(_));
     for query in queries(statement) {
         each_node(query, &mut |node| {
             found |= match node {
@@ -126,7 +128,11 @@ pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Ed
         }
     }
     let mut walk = Walk { tokens: Tokens::new(text), scope, edits: Edits::default() };
+    let rule = if let Node::RuleStmt(rule) = &statement { Some(rule.clone()) } else { None };
     queries(&mut statement).into_iter().for_each(|query| walk.node(query));
+    if let Some(mut rule) = rule {
+        super::rule_returning::correct(&mut rule, &walk.tokens, &mut walk.edits);
+    }
     walk.edits
 }
 

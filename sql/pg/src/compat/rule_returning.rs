@@ -1,0 +1,116 @@
+//! RETURNING in the action of a rule, which the rupg library lacks (manual, CREATE RULE).
+//!
+//! The list is stored as a further action, a marked SELECT, so that its names are bound and followed like any others:
+//!
+//! ```text
+//!   DO INSTEAD INSERT INTO t VALUES (new.a) RETURNING id, a
+//!   DO INSTEAD (INSERT INTO t VALUES (new.a); SELECT id, a FROM t WHERE '*returning*' IS NULL)
+//! ```
+//!
+//! That action never runs. The deparser shows it as RETURNING, and [`ReturningList::take`] removes it before use.
+
+use std::ops::Range;
+
+use rupg_sql::nodes::{List, Node, RangeVar, ReturningClause, RuleStmt};
+
+use crate::parse::{
+    parsed::quoted,
+    tokens::{Edits, Tokens},
+};
+
+const MARKER: &str = "'*returning*'";
+
+/// The parts of INSERT, UPDATE or DELETE that RETURNING concerns.
+pub(crate) struct Write<'a> {
+    /// The target.
+    pub table: &'a RangeVar,
+    /// The RETURNING clause.
+    pub returning: &'a mut Option<Box<ReturningClause>>,
+    /// The keyword of the FROM or USING clause, if there is one.
+    from: Option<&'static str>,
+}
+
+impl<'a> Write<'a> {
+    /// Returns `None` for any other statement.
+    pub(crate) fn of(statement: &'a mut Node) -> Option<Self> {
+        let (table, returning, from) = match statement {
+            Node::InsertStmt(it) => (&it.relation, &mut it.returningClause, None),
+            Node::UpdateStmt(it) => {
+                (&it.relation, &mut it.returningClause, (!it.fromClause.is_empty()).then_some("from"))
+            }
+            Node::DeleteStmt(it) => {
+                (&it.relation, &mut it.returningClause, (!it.usingClause.is_empty()).then_some("using"))
+            }
+            _ => return None,
+        };
+        Some(Write { table: table.as_deref()?, returning, from })
+    }
+}
+
+/// Returns the action with RETURNING of an unconditional INSTEAD rule, if there is exactly one. No other rule may have
+/// such an action.
+fn action(rule: &mut RuleStmt) -> Option<Write<'_>> {
+    let is_allowed = rule.instead && rule.whereClause.is_none();
+    let mut all = rule.actions.iter_mut().flatten().filter_map(Write::of).filter(|write| write.returning.is_some());
+    all.next().filter(|_| is_allowed && all.next().is_none())
+}
+
+/// Adds the edits that turn the RETURNING clause of a CREATE RULE into the marked action.
+pub(crate) fn correct(rule: &mut RuleStmt, tokens: &Tokens<'_>, edits: &mut Edits) -> Option<()> {
+    let instead = tokens.until(tokens.until(tokens.at(rule.relation.as_ref()?.location)?, &["do"]), &["instead"]);
+    let Write { table, from, .. } = action(rule)?;
+    let start = tokens.at(table.location)?;
+    let keyword = tokens.until(start, &["returning"]);
+    let name = table.schemaname.iter().chain(&table.relname).map(|part| quoted(part));
+    let alias = table.alias.as_ref().and_then(|alias| alias.aliasname.as_deref());
+    let mut items =
+        Vec::from_iter(name).join(".") + &alias.map(|alias| format!(" AS {}", quoted(alias))).unwrap_or_default();
+    if let Some(word) = from {
+        let mut clauses = std::iter::successors(Some(start), |at| {
+            (*at < keyword).then(|| tokens.until(at + 1, &[word, "returning"]))
+        });
+        let first = clauses.find(|at| tokens.is(*at, &[word]) && !tokens.is(at - 1, &["distinct"]))? + 1;
+        items = format!("{items}, {}", &tokens.text[tokens.span(first..tokens.until(first, &["where", "returning"]))]);
+    }
+    let (open, close) = if tokens.word(instead + 1) == "(" { ("", "") } else { (" (", ")") };
+    edits.append(tokens, instead, open.to_owned());
+    edits.replace(tokens.span(keyword..keyword + 1), "; SELECT".to_owned());
+    edits.append(tokens, tokens.until(keyword, &[]) - 1, format!(" FROM {items} WHERE {MARKER} IS NULL{close}"));
+    Some(())
+}
+
+/// Returns whether these tokens are the marked action.
+pub(crate) fn is_marked(tokens: &Tokens<'_>, mut action: Range<usize>) -> bool {
+    tokens.is(action.start, &["select"]) && action.any(|at| tokens.word(at) == MARKER)
+}
+
+/// The RETURNING list of a stored rule.
+pub(crate) struct ReturningList {
+    /// The source location of the target of the action that has the list.
+    pub action: i32,
+    /// The list's items, one for each column of the rule's relation.
+    pub items: List,
+}
+
+impl ReturningList {
+    /// Overwrites the marked action in the text of a stored rule with spaces, and returns its list.
+    pub(crate) fn take(text: &mut String) -> Option<Self> {
+        if !text.contains(MARKER) {
+            return None;
+        }
+        let Some(Node::RawStmt(raw)) = rupg_sql::parse(text).ok()?.0.pop()? else { return None };
+        let Some(Node::RuleStmt(mut rule)) = raw.stmt else { return None };
+        let tokens = Tokens::new(text);
+        let (list, span) = (1..rule.actions.len()).find_map(|at| {
+            let Some(Node::SelectStmt(select)) = rule.actions[at].clone() else { return None };
+            let Some(Node::ResTarget(first)) = select.targetList.first()? else { return None };
+            let start = tokens.at(first.location)? - 1;
+            let range = start..tokens.until(start, &[]);
+            let action = Write::of(rule.actions[at - 1].as_mut()?)?.table.location;
+            let list = ReturningList { action, items: select.targetList };
+            is_marked(&tokens, range.clone()).then(|| (list, tokens.span(range)))
+        })?;
+        text.replace_range(span.clone(), &" ".repeat(span.len()));
+        Some(list)
+    }
+}
