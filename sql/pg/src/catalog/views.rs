@@ -15,6 +15,7 @@ use rupg_sql::nodes::Node;
 
 use crate::{
     catalog::{relations, relations::SystemRelation},
+    compat::standard_domains::DOMAINS,
     oids::INFORMATION_SCHEMA_NAME,
     parse::{parsed::parse, walk::each_node},
 };
@@ -27,15 +28,6 @@ pub(crate) struct View {
     /// The system relations that the query references, as positions in `relations::all()`.
     pub names: Vec<usize>,
 }
-
-/// The domains of `information_schema`, and the base types that replace them. Clients cannot see the difference.
-pub(crate) const DOMAINS: [(&str, &str); 5] = [
-    ("sql_identifier", "name"),
-    ("character_data", "varchar"),
-    ("cardinal_number", "int4"),
-    ("yes_or_no", "varchar(3)"),
-    ("time_stamp", "timestamptz(2)"),
-];
 
 /// Pairs of a helper function call in the `information_schema` views and the equivalent expression that replaces it.
 /// These helpers are inlined because they read a table or take whole rows.

@@ -9,10 +9,18 @@ use rupg_sql::nodes::{Node, TypeCast};
 
 use super::source::scope::strings;
 use crate::{
-    catalog::views::DOMAINS,
     oids::INFORMATION_SCHEMA_NAME,
     parse::tokens::{Edits, Tokens},
 };
+
+/// The domains of `information_schema`, and the base types that replace them. Clients cannot see the difference.
+pub(crate) const DOMAINS: [(&str, &str); 5] = [
+    ("sql_identifier", "name"),
+    ("character_data", "varchar"),
+    ("cardinal_number", "int4"),
+    ("yes_or_no", "varchar(3)"),
+    ("time_stamp", "timestamptz(2)"),
+];
 
 /// If the cast is to such a domain, returns the SQL name of its base type.
 pub(crate) fn base_type(cast: &TypeCast) -> Option<&'static str> {
