@@ -38,4 +38,13 @@ CREATE INDEX ON t USING gin (lower(b) gin_trgm_ops);
 CREATE INDEX ON t (a int4_ops, b text_pattern_ops, lower(b) varchar_pattern_ops);
 CREATE INDEX ON t USING gin (c jsonb_path_ops);
 CREATE INDEX ON t USING brin (a int4_minmax_multi_ops);
+
+-- Indexes on expressions keep their parameters, and are shown alike after a change of a type.
+CREATE INDEX part ON t (abs(a)) WITH (fillfactor = 50) WHERE a > 0;
+CREATE INDEX words ON t USING gin (to_tsvector('simple', b)) WHERE b <> '';
+ALTER INDEX part SET (deduplicate_items = off);
+ALTER INDEX words SET (fastupdate = off, gin_pending_list_limit = 100);
+ALTER INDEX words RESET (fastupdate);
+ALTER TABLE t ALTER b TYPE text;
+SELECT pg_get_indexdef(oid), reloptions FROM pg_class WHERE relname IN ('part', 'words') ORDER BY relname;
 DROP TABLE t;

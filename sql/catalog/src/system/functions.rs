@@ -644,7 +644,8 @@ pub fn index_parameters(table: &TableDescriptor, oid: u32) -> Vec<String> {
     hints.chain(shards.map(|count| format!("{}={count}", crate::descriptor::HASH_SHARDS))).collect()
 }
 
-fn with_clause(parameters: &[String]) -> String {
+/// Returns the WITH clause for `name=value` pairs, with a leading space. It is empty if there are none.
+pub fn with_clause(parameters: &[String]) -> String {
     let pairs = parameters.iter().filter_map(|said| said.split_once('='));
     let shown = Vec::from_iter(pairs.map(|(name, value)| format!("{name}={}", quoted(value).replace('"', "'"))));
     if shown.is_empty() { String::new() } else { format!(" WITH ({})", shown.join(", ")) }

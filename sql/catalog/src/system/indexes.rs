@@ -197,7 +197,12 @@ pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Expres
     let (definition, names) = (index.statement(table), analyzer_catalog::of_table(table, snapshot).ok());
     // Try to deparse the whole CREATE INDEX statement. That works only for btree and hash indexes; for other methods,
     // fall through and deparse each expression separately.
-    if let Some(shown) = names.as_ref().and_then(|names| names.shown_index(&index.name, &definition, &schemas).ok()) {
+    if let Some(mut shown) = names.as_ref().and_then(|names| names.shown_index(&index.name, &definition, &schemas).ok()) {
+        // The rupg library does not keep an index's storage parameters.
+        let clause = super::functions::with_clause(&index.clauses().parameters);
+        for text in [&mut shown.definition.plain, &mut shown.definition.pretty].into_iter().filter(|_| !clause.is_empty()) {
+            *text = pg::ddl::with_index_parameters(text, &clause).unwrap_or_else(|_| text.clone());
+        }
         return shown;
     }
     let value = |text: &String| {
@@ -221,20 +226,8 @@ pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Expres
         pretty: form(|shown| &shown.pretty),
     };
     let written = |form: fn(&ShownExpression) -> &str| {
-        let said = index.predicate.as_ref().and_then(|said| definition.strip_suffix(&format!(" WHERE ({said})")));
-        let mut text = said.unwrap_or(&definition).to_owned();
-        let mut from = text.find(" USING ").and_then(|at| Some(at + text[at..].find('(')?)).unwrap_or_default();
-        for (said, shown) in &keys {
-            let (Some(at), shown) = (text[from..].find(*said), shown.as_ref().map_or(said.as_str(), form)) else {
-                break;
-            };
-            text.replace_range(from + at..from + at + said.len(), shown);
-            from += at + shown.len();
-        }
-        text + &predicate
-            .as_ref()
-            .filter(|_| said.is_some())
-            .map_or_else(String::new, |shown| format!(" WHERE {}", form(shown)))
+        let keys = keys.iter().map(|(_, shown)| shown.as_ref());
+        with_shown(&definition, keys, predicate.as_ref(), form).unwrap_or_else(|| definition.clone())
     };
     let expressions = Vec::from_iter(keys.iter().filter_map(|(_, shown)| shown.as_ref()));
     let list =
@@ -245,4 +238,36 @@ pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Expres
         expressions: (!expressions.is_empty()).then(|| both(&list)),
         predicate,
     }
+}
+
+/// Returns a CREATE INDEX statement in which the key expressions and the predicate are replaced by one `form` of their
+/// deparsed texts. `keys` has `None` for a plain column. Returns `None` if the statement does not parse.
+fn with_shown<'a>(
+    statement: &str,
+    keys: impl Iterator<Item = Option<&'a ShownExpression>>,
+    predicate: Option<&ShownExpression>,
+    form: fn(&ShownExpression) -> &str,
+) -> Option<String> {
+    let create = pg::ddl::CreateIndex::parse(statement).ok()?;
+    let head = match &create.predicate {
+        Some(stored) => statement.trim_end().strip_suffix(stored.as_str())?.trim_end().strip_suffix("WHERE")?,
+        None => statement,
+    };
+    let mut text = head.trim_end().to_owned();
+    let mut from = text.find(" USING ").and_then(|at| Some(at + text[at..].find('(')? + 1))?;
+    for (key, shown) in create.keys.iter().zip(keys) {
+        let stored = &key.expr.text;
+        // A column with a collation is stored as an expression in parentheses, and shown without them.
+        let (stored, shown) = match shown {
+            Some(shown) if pg::ddl::collated_column(stored).is_some() && text.contains(&format!("({stored})")) => {
+                (format!("({stored})"), shown.pretty.as_str())
+            }
+            Some(shown) => (stored.clone(), form(shown)),
+            None => continue,
+        };
+        let at = from + text[from..].find(&stored)?;
+        text.replace_range(at..at + stored.len(), shown);
+        from = at + shown.len();
+    }
+    Some(text + &predicate.map_or_else(String::new, |shown| format!(" WHERE {}", form(shown))))
 }

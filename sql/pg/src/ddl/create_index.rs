@@ -150,6 +150,25 @@ pub fn exclusion_definition(statement: &str, operators: &[String]) -> Result<Str
     Ok(clause)
 }
 
+/// Returns a CREATE INDEX statement with `clause` in place of its WITH clause. `clause` is empty, or starts with a
+/// space. Fails with 42601 for a syntax error.
+pub fn with_index_parameters(statement: &str, clause: &str) -> Result<String> {
+    let parsed = required(parse(statement)?.pop())?;
+    let source = Source::new(&parsed, "")?;
+    let (with, predicate) = (source.behind(0, token::WITH) - 1, source.behind(0, token::WHERE) - 1);
+    let (head, tail) = (source.text(0..with.min(predicate)), source.text(predicate..source.end()));
+    Ok(format!("{head}{clause} {tail}").trim_end().to_owned())
+}
+
+/// If an expression is a column with a COLLATE clause, returns the column's name.
+pub fn collated_column(expression: &str) -> Option<String> {
+    let Node::SelectStmt(select) = parse(&format!("SELECT {expression}")).ok()?.pop()?.node else { return None };
+    let Node::ResTarget(target) = select.targetList.first()?.as_ref()? else { return None };
+    let Node::CollateClause(clause) = target.val.as_ref()? else { return None };
+    let ExpressionForm::Column(name) = Expression::new(clause.arg.as_ref(), "").form else { return None };
+    Some(name)
+}
+
 impl IndexKey {
     /// The name of the column, if the key is a plain column.
     pub fn column(&self) -> Option<&str> {

@@ -204,6 +204,18 @@ pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlRes
     set_parameters(table, id, &hash_shards(&create.parameters)?.1)
 }
 
+/// Sets and resets storage parameters of an index that keeps them in its definition. Fails with 0A000 for a vector
+/// index, whose parameters shape its graphs.
+fn set_in_definition(index: &mut ExpressionIndex, said: &[Parameter]) -> SqlResult<()> {
+    let Some(known) = storage_parameters::of_method(index.method()) else {
+        let hint = "Drop the index, and create it again.";
+        return Err(SqlError::unsupported("changing the options of a vector index").with_hint(hint));
+    };
+    let clause = catalog::system::functions::with_clause(&with_parameters(index.clauses().parameters, said, known)?);
+    index.definition = pg::ddl::with_index_parameters(&index.definition, &clause)?;
+    Ok(())
+}
+
 /// Stores a tuning option that has no effect here, such as SET STATISTICS or CLUSTER ON, in the table's descriptor.
 /// `relation` is the name of the table or index that the ALTER statement names.
 pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlResult<()> {
@@ -227,14 +239,8 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
         Hint::Parameters(said) if table.primary_key.as_deref() == Some(relation) => {
             return update_list(table, (AnnotationKind::KeyParameters, WHOLE), said, BTREE);
         }
-        Hint::Parameters(_)
-            if table
-                .expression_indexes
-                .iter()
-                .any(|own| own.name == relation && own.entries == IndexEntryKind::Vectors) =>
-        {
-            let hint = "Drop the index, and create it again.";
-            return Err(SqlError::unsupported("changing the options of a vector index").with_hint(hint));
+        Hint::Parameters(said) if let Some(at) = table.expression_indexes.iter().position(|own| own.name == relation) => {
+            return set_in_definition(&mut table.expression_indexes[at], said);
         }
         Hint::IndexStatistics(number) => return check_index_statistics(table, relation, *number),
         _ if relation != table.name => return Ok(()),
