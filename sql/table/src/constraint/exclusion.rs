@@ -222,6 +222,7 @@ impl ConstraintEnforcer<'_> {
         let row_keys = Vec::from_iter((0..).zip(row_keys).filter(|(at, row_key)| positions.get(row_key) == Some(at)));
         for some in row_keys.chunks(ROWS_AT_ONCE) {
             let wanted = Vec::from_iter(some.iter().map(|(_, row_key)| row_key.clone()));
+            self.mark_as_written(self.reader.txn(table.storage_id), &wanted).await?;
             let (values, mut probes) = (fresh.txn(table.storage_id).get_many(&wanted).await?, Vec::new());
             for ((position, row_key), value) in some.iter().zip(values) {
                 let Some(value) = value else { continue };
@@ -233,6 +234,16 @@ impl ConstraintEnforcer<'_> {
                 return Err(search.violation(&conflict, words, &self.state.catalog, settings));
             }
         }
+        Ok(())
+    }
+
+    /// Makes other checks wait for these rows, which the transaction has changed. A row that was locked FOR UPDATE
+    /// before still has that mode, for which a check does not wait.
+    async fn mark_as_written(&self, txn: &Txn, row_keys: &[Bytes]) -> SqlResult<()> {
+        let is_unmarked =
+            |key: &&Bytes| txn.holds_row(key, RowLockMode::Update) && !txn.holds_row(key, RowLockMode::KeyWrite);
+        let keys = Vec::from_iter(row_keys.iter().filter(is_unmarked).cloned());
+        txn.lock_rows(&keys, &self.state.locking.request(RowLockMode::KeyWrite, OnLocked::Wait)).await?;
         Ok(())
     }
 
