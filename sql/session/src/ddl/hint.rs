@@ -4,7 +4,7 @@
 use catalog::{
     TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
-    descriptor::{HASH_SHARDS, IndexEntryKind, MAX_HASH_SHARDS},
+    descriptor::{ExpressionIndex, HASH_SHARDS, MAX_HASH_SHARDS},
     error::{SqlError, SqlResult, SqlState},
     system::{indexes, oids, opclasses},
 };
@@ -239,7 +239,9 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
         Hint::Parameters(said) if table.primary_key.as_deref() == Some(relation) => {
             return update_list(table, (AnnotationKind::KeyParameters, WHOLE), said, BTREE);
         }
-        Hint::Parameters(said) if let Some(at) = table.expression_indexes.iter().position(|own| own.name == relation) => {
+        Hint::Parameters(said)
+            if let Some(at) = table.expression_indexes.iter().position(|own| own.name == relation) =>
+        {
             return set_in_definition(&mut table.expression_indexes[at], said);
         }
         Hint::IndexStatistics(number) => return check_index_statistics(table, relation, *number),
