@@ -44,6 +44,7 @@ CREATE FUNCTION either(mood) RETURNS int LANGUAGE sql RETURN 1;
 CREATE FUNCTION either(uuid) RETURNS int LANGUAGE sql RETURN 2;
 SELECT either('low'::varchar);
 SELECT points(m), nothing FROM t;
+SELECT ('{"a": 1}'::jsonb)['a'], points(m) FROM t WHERE id = 1;
 -- Bodies of functions.
 CREATE FUNCTION in_sql(x mood) RETURNS int LANGUAGE sql AS 'UPDATE t SET g = x WHERE id = 4; SELECT x::grade';
 CREATE FUNCTION in_return(x mood) RETURNS int RETURN points(x) + $1::grade::int;
@@ -85,6 +86,13 @@ INSERT INTO staged VALUES (4);
 SELECT 'high'::good;
 SELECT in_return('low'), (TABLE mv), (SELECT array_agg(m) FROM copied), (SELECT array_agg(m ORDER BY id) FROM staged);
 DROP FUNCTION to_grade;
+-- A cast needs no USAGE on the schema of its function.
+CREATE SCHEMA hidden;
+CREATE FUNCTION hidden.is_high(mood) RETURNS bool LANGUAGE sql RETURN $1 = 'high';
+CREATE CAST (mood AS bool) WITH FUNCTION hidden.is_high AS ASSIGNMENT;
+SET ROLE pg_monitor;
+SELECT 1 WHERE 'high'::mood;
+RESET ROLE;
 -- A cast of a domain is listed, and never used.
 CREATE DOMAIN color AS int;
 CREATE FUNCTION color_json(color) RETURNS json LANGUAGE sql RETURN '"red"'::json;

@@ -130,8 +130,8 @@ impl<'a> Predicate<'a> {
             _ if let Some(([name, commuted], left, right)) = pg::eval::class_terms::extension_call(condition) => {
                 match reads_row(right) {
                     true if reads_row(left) => None,
-                    true => new(right, oid::TEXT, Test::Operator(commuted, left)),
-                    false => new(left, oid::TEXT, Test::Operator(name, right)),
+                    true => new(right, order_class(right.ty), Test::Operator(commuted, left)),
+                    false => new(left, order_class(left.ty), Test::Operator(name, right)),
                 }
             }
             ExprKind::Var(_) | ExprKind::Func(_) | ExprKind::Relabel(..) | ExprKind::CoerceViaIo(..) => {

@@ -148,7 +148,7 @@ public class FirstJdbc {
             new Random(1).nextBytes(image);
             var insert = c.prepareStatement("INSERT INTO scan VALUES (?, ?)");
             insert.setBlob(1, new java.io.ByteArrayInputStream(image));
-            insert.setClob(2, new java.io.StringReader("Grüße"), 5);
+            insert.setClob(2, new javax.sql.rowset.serial.SerialClob("Greetings".toCharArray()));
             insert.execute();
             c.commit();
             var row = c.createStatement().executeQuery("TABLE scan");

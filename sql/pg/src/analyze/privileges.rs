@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use rupg_analyze::{Env, Expr, ExprKind, FuncForm, PermInfo, Query};
+use rupg_analyze::{Expr, ExprKind, FuncForm, PermInfo, Query};
 use rupg_common::Result;
 
 use crate::{
@@ -16,6 +16,7 @@ use crate::{
     oids::{OWNER, is_system},
     parse::walk::clauses,
     query::system,
+    runtime::Runtime,
 };
 
 /// The mask of the INSERT, UPDATE and DELETE privilege bits.
@@ -76,7 +77,7 @@ pub(crate) fn check(query: &Query, names: &AnalyzerCatalog, authority: &dyn Auth
 pub(crate) fn check_schemas(
     query: &Query,
     authorship: &Authorship,
-    env: &dyn Env,
+    env: &Runtime<'_>,
     authority: &dyn Authority,
 ) -> Result<()> {
     let end = match authorship {
@@ -91,12 +92,15 @@ pub(crate) fn check_schemas(
     let is_through_view = query.write.as_ref().is_some_and(|write| write.views > 0);
     let written = query.perms.iter().filter(|perm| is_through_view && perm.required & WRITE_PRIVILEGES != 0);
     let views = Vec::from_iter(written.filter_map(|perm| rupg_analyze::view_query(env, perm.relid).ok()?));
-    check_calls(query, end, &Vec::from_iter(views.iter().flat_map(Query::exprs)), authority)
+    // The function of a cast is written into the text, but the user need not be able to name it.
+    let is_cast = |function: u32| env.names().is_some_and(|names| names.casts.iter().any(|cast| cast.func == function));
+    let check = |function: u32| if is_cast(function) { Ok(()) } else { authority.check_schema_of(function) };
+    check_calls(query, end, &Vec::from_iter(views.iter().flat_map(Query::exprs)), &check)
 }
 
 /// Checks that the user has USAGE on the schema of each function that their SQL text calls. Calls that come from rules
 /// (at source location `end` or later) or from views (the expressions `of_views`) are not checked.
-fn check_calls(query: &Query, end: usize, of_views: &[&Expr], authority: &dyn Authority) -> Result<()> {
+fn check_calls(query: &Query, end: usize, of_views: &[&Expr], check: &dyn Fn(u32) -> Result<()>) -> Result<()> {
     let mut next = query.exprs();
     while let Some(expr) = next.pop() {
         let called = match &expr.kind {
@@ -105,13 +109,12 @@ fn check_calls(query: &Query, end: usize, of_views: &[&Expr], authority: &dyn Au
             ExprKind::Agg(call) => Some(call.oid),
             ExprKind::Window(call) => Some(call.oid),
             ExprKind::ScalarArrayOp { func, .. } => Some(*func),
-            ExprKind::SubLink(link) => check_calls(&link.query, end, &[], authority).map(|()| None)?,
+            ExprKind::SubLink(link) => check_calls(&link.query, end, &[], check).map(|()| None)?,
             _ => None,
         };
         // Skip calls without a source location: they come from a stored expression, such as a default.
         if let (Some(function), Some(_)) = (called, expr.location.filter(|at| (1..end).contains(at))) {
-            authority
-                .check_schema_of(overrides::original(function))
+            check(overrides::original(function))
                 .map_err(|error| error.with_position(expr.location))?;
         }
         next.extend(expr.children());
@@ -124,8 +127,8 @@ fn check_calls(query: &Query, end: usize, of_views: &[&Expr], authority: &dyn Au
             && relation.cte.is_none()
             && query.write.as_ref().is_some_and(|write| write.name == relation.name);
         let of_views = if is_same_write { of_views } else { &[] };
-        relation.subquery.iter().try_for_each(|inner| check_calls(inner, end, of_views, authority))?;
+        relation.subquery.iter().try_for_each(|inner| check_calls(inner, end, of_views, check))?;
     }
-    query.ctes.iter().try_for_each(|cte| check_calls(&cte.query, end, &[], authority))?;
-    clauses(query).try_for_each(|clause| check_calls(clause, end, of_views, authority))
+    query.ctes.iter().try_for_each(|cte| check_calls(&cte.query, end, &[], check))?;
+    clauses(query).try_for_each(|clause| check_calls(clause, end, of_views, check))
 }

@@ -87,7 +87,7 @@ fn statement_with_casts(
     let analyse = |tree: Node, env: &dyn Env| {
         let mut script = script.borrow_mut();
         script.statements[at].0 = tree;
-        drop(script.analyze(env, types, at));
+        script.analyze(env, types, at).map(drop)
     };
     let subject = Subject { declared: None, results: &results, analyse: &analyse };
     Ok(names.text_with_casts(&text, &parse_tree, &subject, runtime)?.map(|(text, _)| text))

@@ -1,6 +1,8 @@
 //! The extension `unaccent`, which removes accents from letters. Full-text search uses its dictionary through
 //! `functions::text_search`.
 
+use std::{collections::BTreeMap, sync::LazyLock};
+
 use rupg_catalog::TsDictionary;
 use rupg_common::Result;
 use rupg_func::Call;
@@ -53,11 +55,36 @@ fn by_dictionary(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     }
 }
 
+/// Rare letters and signs, each followed by its spelling, which may be empty or the sign itself.
+const RARE: &str = "\
+    ˋ` ᴀA ᴁAE ᴃB ᴄC ᴅD ᴆD ᴇE ᴊJ ᴋK ᴌL ᴍM ᴏO ᴘP ᴛT ᴜU ᴠV ᴡW ᴢZ ᵫue ᵬb ᵭd ᵮf ᵯm ᵰn ᵱp ᵲr ᵳr ᵴs ᵵt ᵶz ᵺth ᵻI ᵽp \
+    ᵾU ᶀb ᶁd ᶂf ᶃg ᶄk ᶅl ᶆm ᶇn ᶈp ᶉr ᶊs ᶌv ᶍx ᶎz ᶏa ᶑd ᶒe ᶓe ᶖi ᶙu \u{1f71}\u{1f71} \u{1f73}\u{1f73} \
+    \u{1f75}\u{1f75} \u{1f77}\u{1f77} \u{1f79}\u{1f79} \u{1f7b}\u{1f7b} \u{1f7d}\u{1f7d} \u{1fbb}\u{1fbb} \
+    \u{1fc9}\u{1fc9} \u{1fcb}\u{1fcb} \u{1fd3}\u{1fd3} \u{1fdb}\u{1fdb} \u{1fe3}\u{1fe3} \u{1feb}\u{1feb} \
+    \u{1ff9}\u{1ff9} \u{1ffb}\u{1ffb} ⁅[ ⁆] ⁎* ₠CE ₢Cr ₣Fr. ₤L. ₧Pts \u{20dd} \u{20de} \u{20df} \u{20e0} \
+    \u{20e2} \u{20e3} \u{20e4} ℌx ℘P ℞Rx \u{2189}0/3 ∣| ∥|| ≪<< ≫>> ⦅(( ⦆)) ⩴::= ⩵== ⩶=== ⱮM ⱱv ⱲW ⱳw ⱴv ⱸe ⱺo \
+    ⱾS ⱿZ \u{3007}0 〈< 〉> 《<< 》>> 〔[ 〕] 〘[ 〙] 〚[ 〛] 〝\" 〞\" ㍱hPa ㍲da ㍳AU ㍴bar ㍵oV ㍶pc ㍷dm \
+    ㍺IU ㎀pA ㎁nA ㎃mA ㎄kA ㎅KB ㎆MB ㎇GB ㎈cal ㎉kcal ㎊pF ㎋nF ㎎mg ㎏kg ㎐Hz ㎑kHz ㎒MHz ㎓GHz ㎔THz ㎙fm \
+    ㎚nm ㎜mm ㎝cm ㎞km ㎧m/s ㎩Pa ㎪kPa ㎫MPa ㎬GPa ㎭rad ㎮rad/s ㎰ps ㎱ns ㎳ms ㎴pV ㎵nV ㎷mV ㎸kV ㎹MV \
+    ㎺pW ㎻nW ㎽mW ㎾kW ㎿MW ㏂a.m. ㏃Bq ㏄cc ㏅cd ㏆C/kg ㏇Co. ㏈dB ㏉Gy ㏊ha ㏋HP ㏌in ㏍KK ㏎KM ㏏kt ㏐lm \
+    ㏑ln ㏒log ㏓lx ㏔mb ㏕mil ㏖mol ㏗pH ㏘p.m. ㏙PPM ㏚PR ㏛sr ㏜Sv ㏝Wb ㏞V/m ㏟A/m ꜰF ꜱS ꜲAA ꜳaa ꜴAO ꜵao \
+    ꜶAU ꜷau ꜸAV ꜹav ꜺAV ꜻav ꜼAY ꜽay ꝀK ꝁk ꝂK ꝃk ꝄK ꝅk ꝆL ꝇl ꝈL ꝉl ꝊO ꝋo ꝌO ꝍo ꝎOO ꝏoo ꝐP ꝑp ꝒP ꝓp ꝔP ꝕp ꝖQ ꝗq \
+    ꝘQ ꝙq ꝞV ꝟv ꝠVY ꝡvy ꝤTH ꝥth ꝦTH ꝧth ꝱd ꝲl ꝳm ꝴn ꝵr ꝶR ꝷt ꝹD ꝺd ꝻF ꝼf ꞆT ꞇt ꞐN ꞑn ꞒC ꞓc ꞠG ꞡg ꞢK ꞣk ꞤN ꞥn \
+    ꞦR ꞧr ꞨS ꞩs ꞪH ︐, ︑, ︒. ︓: ︔; ︕! ︖? ︙... ︰.. ︱- ︲- ︵( ︶) ︷{ ︸} ︹[ ︺] ︽<< ︾>> ︿< ﹀> \
+    ﹇[ ﹈] ﹑, ﹘- ﹝[ ﹞] ｟(( ｠)) ｡. ､, ￩<- ￫->";
+
+fn rare_spelling(letter: char) -> Option<&'static str> {
+    static SPELLINGS: LazyLock<BTreeMap<char, &str>> = LazyLock::new(|| {
+        RARE.split(' ').filter_map(|pair| pair.chars().next().map(|sign| (sign, &pair[sign.len_utf8()..]))).collect()
+    });
+    if letter.is_ascii() { None } else { SPELLINGS.get(&letter).copied() }
+}
+
 /// Returns a text without accents.
 pub(crate) fn unaccent(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for letter in text.chars() {
-        match spelling(letter) {
+        match rare_spelling(letter).or_else(|| spelling(letter)) {
             Some(spelling) => out.push_str(spelling),
             None if is_decomposed(letter) => {
                 let parts = std::iter::once(letter).nfkd().filter(|part| !is_combining_mark(*part));

@@ -174,9 +174,9 @@ impl AnalyzerCatalog {
             Ok(Node::List(kind.parse(&statement[kind.prefix().len()..])?.1.into_iter().map(Some).collect()))
         };
         let analyse = |tree: Node, env: &dyn Env| {
-            let Node::List(items) = tree else { return };
+            let items = if let Node::List(items) = tree { items } else { Vec::new() };
             let select = select_of(items.into_iter().flatten().collect(), from);
-            drop(select.and_then(|select| rupg_analyze::analyze(&select, env, &Params::default())));
+            select.and_then(|select| rupg_analyze::analyze(&select, env, &Params::default())).map(drop)
         };
         let results = Vec::from_iter(if let TextKind::Assignment(to, _) = kind { Some(to) } else { None });
         let subject = Subject { declared: None, results: &results, analyse: &analyse };

@@ -36,8 +36,8 @@ pub(crate) struct Subject<'a> {
     pub declared: Option<&'a [u32]>,
     /// The types to which the results are assigned; see [`each_site`].
     pub results: &'a [u32],
-    /// Analyses a variant of the parse tree in an environment. Its outcome does not matter.
-    pub analyse: &'a dyn Fn(Node, &dyn Env),
+    /// Analyses a variant of the parse tree in an environment.
+    pub analyse: &'a dyn Fn(Node, &dyn Env) -> Result<()>,
 }
 
 /// The base type of each operand that an analysis has reached, by its number in the order of [`each_site`].
@@ -200,7 +200,9 @@ impl Subject<'_> {
             }
             in_lists::spell_out(&mut variant);
             let recorder = Recorder { env: chooser.env, types: RefCell::default() };
-            (self.analyse)(variant, &recorder);
+            while let Some(place) = (self.analyse)(variant.clone(), &recorder).err().as_ref().and_then(json_subscripts::refused)
+                && json_subscripts::spell_out(&mut variant, place)
+            {}
             (types, analysed) = (recorder.types.into_inner(), probes);
         }
         let message =

@@ -206,8 +206,8 @@ impl AnalyzerCatalog {
         let (whole, range) = parsed.source();
         let text = " ".repeat(range.start) + &whole[range];
         let analyse = |tree: Node, env: &dyn Env| match parsed.kind() {
-            Kind::Rows => drop(rupg_analyze::analyze(&tree, env, parameters)),
-            _ => drop(rupg_analyze::define(&tree, parsed.text(), env, &mut (**self.catalog()).clone(), OWNER)),
+            Kind::Rows => rupg_analyze::analyze(&tree, env, parameters).map(drop),
+            _ => rupg_analyze::define(&tree, parsed.text(), env, &mut (**self.catalog()).clone(), OWNER).result.map(drop),
         };
         let result = match &parsed.node {
             Node::CreateFunctionStmt(create) => create.returnType.clone().map(Node::TypeName),
