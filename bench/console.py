@@ -69,6 +69,8 @@ def open_console(port, page):
 
     thread = threading.Thread(target=poll)
     thread.start()
+    # Start the run halfway between two refreshes, so that it holds its share of them but not the login.
+    time.sleep(console.refresh_seconds / 2)
     try:
         yield
     finally:

@@ -12,7 +12,7 @@ use serde::{Serialize, Serializer};
 const REFRESH_MS_MIN: u64 = 1_000;
 /// The number of regions per second that one node may fetch from PD while a browser shows the console. It limits PD's
 /// load.
-const REFRESH_REGIONS_PER_S: u64 = 2_000;
+const REFRESH_REGIONS_PER_S: u64 = 1_000;
 /// The number of regions per second that all nodes together may fetch from PD while no browser shows the console. It
 /// limits PD's load.
 const BACKGROUND_REGIONS_PER_S: u64 = 500;
@@ -268,6 +268,6 @@ mod tests {
     fn large_clusters_are_listed_less_often() {
         let (small, large) = (example(0, &[1; 10]), example(0, &[1; 10_000]));
         assert_eq!((small.refresh_ms(), small.background_refresh_ms()), (1_000, 10_000));
-        assert_eq!((large.refresh_ms(), large.background_refresh_ms()), (5_000, 60_000));
+        assert_eq!((large.refresh_ms(), large.background_refresh_ms()), (10_000, 60_000));
     }
 }

@@ -254,7 +254,12 @@ impl ScheduleRunner<'_> {
 async fn answer(client: &Client, sql: &str) -> String {
     let messages = match client.simple_query(sql).await {
         Ok(messages) => messages,
-        Err(error) => return error.code().map_or_else(|| error.to_string(), |code| code.code().to_owned()),
+        Err(error) => {
+            // PostgreSQL sends an error before it releases the transaction's locks, so wait until the session is idle.
+            // That fails if the error has ended the session, which then has nothing left to wait for.
+            let _ = client.check_connection().await;
+            return error.code().map_or_else(|| error.to_string(), |code| code.code().to_owned());
+        }
     };
     let mut out = String::new();
     for message in messages {
