@@ -78,3 +78,13 @@ COPY part (id, title, weight) FROM STDIN;
 \.
 INSERT INTO old_part SELECT part FROM part WHERE id = 3;
 SELECT * FROM old_part ORDER BY 1;
+
+CREATE TABLE log (day int, note text) PARTITION BY RANGE (day);
+CREATE TABLE log_early PARTITION OF log FOR VALUES FROM (0) TO (9);
+CREATE TABLE entries (entry log, early log_early);
+CREATE TABLE log_late PARTITION OF log DEFAULT;
+INSERT INTO log VALUES (1, 'a'), (20, 'b');
+INSERT INTO entries SELECT log, log_early FROM log, log_early;
+ALTER TABLE log DROP note;
+ALTER TABLE log DETACH PARTITION log_early;
+SELECT * FROM entries ORDER BY 1;

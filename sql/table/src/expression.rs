@@ -129,7 +129,6 @@ impl Expression {
         let (mut names, mut sql) = (callable.names()?, query);
         if let Some(table) = table {
             let columns = Vec::from_iter(table.visible().map(|(_, column)| new_column(column)));
-            names.remove_table(table.id)?;
             names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?;
             analyzer_catalog::add_collations(&mut names, table);
         }

@@ -46,14 +46,16 @@ impl AnalyzerCatalog {
 
     /// Removes the table with this id, so that it can be added in its present form. A catalog from
     /// [`AnalyzerCatalog::with_types`] has the tables whose row types are stored.
-    pub fn remove_table(&mut self, id: u32) -> Result<()> {
+    fn remove_table(&mut self, id: u32) -> Result<()> {
         let table = oid_of(id);
-        if self.catalog().relation(table).is_none() {
+        if self.catalog().type_by_oid(row_type(table)).is_none() {
             return Ok(());
         }
         let parts = [(PG_TYPE, row_type_array(table)), (PG_TYPE, row_type(table)), (PG_CLASS, table)];
         let targets = parts.map(|(class, oid)| Target { object: ObjRef::new(class, oid), flags: 0, dependee: None });
-        self.catalog_mut().remove(&targets)
+        self.catalog_mut().remove(&targets)?;
+        self.forget_types();
+        Ok(())
     }
 
     /// Adds a partitioned table, like `add_table`. `by` is the text after PARTITION BY.
@@ -76,6 +78,7 @@ impl AnalyzerCatalog {
         by: Option<&str>,
     ) -> Result<()> {
         let namespace = self.namespace(schema)?;
+        self.remove_table(id)?;
         self.before_tables();
         let column = |column: &NewColumn| {
             let collation = types::row(column.oid).map_or(0, |row| row.collation);
