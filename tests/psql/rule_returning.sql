@@ -30,6 +30,10 @@ CREATE VIEW brief AS SELECT id, full_name FROM person;
 CREATE RULE brief_add AS ON INSERT TO brief DO INSTEAD INSERT INTO person (full_name) VALUES (new.full_name) RETURNING id, secret;
 ALTER TABLE person DROP secret;
 SELECT pg_get_ruledef(oid) FROM pg_rewrite WHERE rulename = 'brief_add';
+CREATE VIEW parting AS TABLE farewell;
+CREATE RULE parting_add AS ON INSERT TO parting DO INSTEAD INSERT INTO farewell VALUES (upper(new.name)) RETURNING *;
+ALTER TABLE farewell ADD day int;
+INSERT INTO parting VALUES ('Ida') RETURNING *;
 -- The user needs SELECT on the view for RETURNING, and nothing on the table.
 CREATE ROLE rule_returning_clerk;
 GRANT INSERT ON member TO rule_returning_clerk;

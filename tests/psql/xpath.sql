@@ -27,3 +27,5 @@ SELECT count(*) FROM XMLTABLE('/a' PASSING NULL COLUMNS n int);
 SELECT t.* FROM shop, XMLTABLE('//shelf' PASSING doc COLUMNS item text) t;
 SELECT t.* FROM shop, XMLTABLE('//item' PASSING doc COLUMNS note text NOT NULL) t;
 SELECT t.* FROM shop, XMLTABLE('//item' PASSING doc COLUMNS name varchar(3) PATH 'string()') t;
+CREATE VIEW serialized AS SELECT XMLSERIALIZE(CONTENT doc AS text) FROM shop;
+SELECT pg_get_viewdef('serialized');

@@ -65,6 +65,14 @@ pub(crate) fn correct(rule: &mut RuleStmt, tokens: &Tokens<'_>, edits: &mut Edit
     let alias = table.alias.as_ref().and_then(|alias| alias.aliasname.as_deref());
     let mut items =
         Vec::from_iter(name).join(".") + &alias.map(|alias| format!(" AS {}", quoted(alias))).unwrap_or_default();
+    // The list is later evaluated without a FROM clause, so a lone `*` needs the name of the target.
+    let starts = std::iter::successors(Some(keyword), |at| {
+        Some(tokens.until(at + 1, &[","])).filter(|next| tokens.word(*next) == ",")
+    });
+    for star in starts.map(|at| at + 1).filter(|at| tokens.word(*at) == "*") {
+        let target = quoted(alias.or(table.relname.as_deref()).filter(|_| from.is_none())?);
+        edits.replace(tokens.span(star..star + 1), format!(" {target}.*"));
+    }
     if let Some(word) = from {
         let mut clauses = std::iter::successors(Some(start), |at| {
             (*at < keyword).then(|| tokens.until(at + 1, &[word, "returning"]))

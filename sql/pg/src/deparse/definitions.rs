@@ -480,6 +480,11 @@ impl AnalyzerCatalog {
         let hidden = Vec::from_iter(objects.filter(|object| !schemas.contains(&object.schema)));
         let (mut lexer, mut out, mut copied) = (Lexer::new(query), String::new(), 0);
         while let Some(token) = Some(lexer.next_token()?).filter(|token| token.kind != 0) {
+            // The rupg library also writes this clause of XMLSERIALIZE, which PostgreSQL 15 could not read back.
+            if query[..token.start].ends_with(' ') && query[token.start..].starts_with("NO INDENT)") {
+                out.push_str(&query[copied..token.start - 1]);
+                copied = token.start + "NO INDENT".len();
+            }
             let is_call = query[token.end..].starts_with('(') && !query[..token.start].ends_with('.');
             if let Some(own) = hidden.iter().find(|own| is_call && quoted(&own.name) == query[token.start..token.end]) {
                 out.extend([&query[copied..token.start], &quoted(&own.schema), "."]);

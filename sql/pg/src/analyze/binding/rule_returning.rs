@@ -52,7 +52,8 @@ impl BoundRules<'_> {
         let (Some((relation, list)), Some(write)) = (found, Write::of(statement)) else { return Ok(None) };
         let Some(clause) = write.returning.take() else { return Ok(None) };
         let columns = Vec::from_iter(relation.columns.iter().filter(|own| !own.dropped).map(|own| own.name.as_str()));
-        if columns.len() != list.items.len() {
+        let has_star = |item: &Node| matches!(item, Node::ResTarget(item) if item.val.as_ref().is_some_and(is_star));
+        if columns.len() != list.items.len() && !list.items.iter().flatten().any(has_star) {
             let amount = if list.items.len() < columns.len() { "few" } else { "many" };
             return Err(Error::new(
                 SqlState::INVALID_OBJECT_DEFINITION,

@@ -178,7 +178,11 @@ impl Session {
         }
         self.schema_change(change, single).await.map_err(|error| {
             mistake()
-                .filter(|found| found.message == error.message || found.message.contains(" in DEFAULT expression"))
+                .filter(|found| {
+                    found.message == error.message
+                        || found.message.contains(" in DEFAULT expression")
+                        || found.message.contains(" named in partition key")
+                })
                 .unwrap_or(error)
         })
     }
