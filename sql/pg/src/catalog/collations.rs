@@ -182,6 +182,13 @@ impl AnalyzerCatalog {
         self.type_collation(of)
     }
 
+    /// Returns the collation of VALUE in the CHECK constraints of a domain. As in PostgreSQL, it is that of the base
+    /// type, whatever the domain's COLLATE clause says.
+    pub(crate) fn checked_value_collation(&self, domain: u32) -> Option<Collation> {
+        let own = self.catalog().type_by_oid(domain).and_then(|row| row.domain.as_ref());
+        self.domain_collation(own.map_or(domain, |own| own.base))
+    }
+
     /// Returns the collation of the column of type `of` at the 0-based position `at` of a table or composite type.
     pub(crate) fn column_collation(&self, (relation, at): (u32, usize), of: u32) -> Option<Collation> {
         let of_type = self.type_collation(of)?;

@@ -406,7 +406,7 @@ pub(crate) fn put_in(query: &mut Query) {
 /// Rewrites the calls in a domain's CHECK constraint to use the replacement functions.
 fn replace_in_check(check: &mut Expr, domain: u32, names: &AnalyzerCatalog) {
     replace_calls(check);
-    collations::put_into_check(check, names.domain_collation(domain), names);
+    collations::put_into_check(check, names.checked_value_collation(domain), names);
 }
 
 /// Redirects the calls of built-in functions in an expression to FlareDB's own versions, where it has them.
