@@ -45,10 +45,15 @@ pub fn attach(catalog: &CatalogSnapshot, above: &RelationName, own: &RelationNam
     let expressions = [(&table, own), (&parent, above)]
         .map(|(table, name)| table.expression_indexes.iter().find(|index| index.name == name.name));
     let has_other_expressions = matches!(expressions, [Some(own), Some(above)] if !own.is_like(above));
-    if has_other_expressions || definition(&table, &own.name) != definition(&parent, &above.name) {
-        return cannot(SqlState("42P17"), "The index definitions do not match.".to_owned());
+    if !has_other_expressions && definition(&table, &own.name) == definition(&parent, &above.name) {
+        return Ok(());
     }
-    Ok(())
+    let oid = oids::indexes(&parent).find(|(_, name)| **name == above.name).map(|(oid, _)| oid);
+    if partition_members(catalog, &table).iter().any(|member| Some(member.above.oid) == oid) {
+        let detail = format!("Another index is already attached for partition \"{}\".", table.name);
+        return cannot(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, detail);
+    }
+    cannot(SqlState("42P17"), "The index definitions do not match.".to_owned())
 }
 
 /// Runs CREATE INDEX. On a partitioned table, also creates the index on each partition that has no equivalent one.
