@@ -209,7 +209,9 @@ impl VectorGraph for Graph {
             self.keys.get(node).into_iter().flatten().filter(move |key| accepts.is_none_or(|test| test(&key[..])))
         };
         let has_keys = |node: usize| keys_at(node).next().is_some();
-        let (count, breadth) = (search.count as usize, search.breadth.max(search.count) as usize);
+        // USearch gives a node fewer links than pgvector does. To reach its recall, keep 1.5 times the candidates.
+        let breadth = search.breadth.saturating_add(search.breadth / 2);
+        let (count, breadth) = (search.count as usize, breadth.max(search.count) as usize);
         let mut wanted = 2 * count + SPARE_ENTRIES;
         let mut nodes = if breadth > MAX_BREADTH {
             self.compare_all(&query, wanted, &has_keys)?
