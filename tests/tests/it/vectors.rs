@@ -22,10 +22,14 @@ const GRAPH_BYTES: f64 = 5e5;
 /// The position of each row on the line, by its id.
 type Model = BTreeMap<i64, i64>;
 
+/// Returns a query with a filter that the planner cannot evaluate, and takes to pass many rows.
+fn search(from: i64, divisor: i64) -> String {
+    format!("SELECT v <-> '[{from},0]' AS d FROM t WHERE id % {divisor} + 0 * random() < 1 ORDER BY d LIMIT 4")
+}
+
 /// Asserts that a search from `from` finds the nearest rows of the model, among those whose id `divisor` divides.
 async fn check(client: &Client, model: &Model, from: i64, divisor: i64) {
-    let search =
-        format!("SELECT v <-> '[{from},0]' AS d FROM t WHERE id % {divisor} + 0 * random() = 0 ORDER BY d LIMIT 4");
+    let search = search(from, divisor);
     let found = rows(client, &format!("SELECT string_agg(round(d)::text, ' ') FROM ({search}) AS found")).await;
     let mut distances =
         Vec::from_iter(model.iter().filter(|(id, _)| *id % divisor == 0).map(|(_, at)| (at - from).abs()));
@@ -135,6 +139,8 @@ async fn searches_follow_their_snapshots_wherever_the_index_goes() {
     let insert = format!("INSERT INTO t SELECT n, ARRAY[n * 7919 % {LENGTH}, 0] FROM generate_series(1, {ROWS}) n");
     rows(&client, &insert).await;
     rows(&client, "CREATE INDEX near ON t USING hnsw (v vector_l2_ops)").await;
+    let plan = client.query(&format!("EXPLAIN {}", search(0, 100)), &[]).await.unwrap();
+    assert!(plan.iter().any(|line| line.get::<_, &str>(0).contains("Index Scan using near")));
     let model = Model::from_iter((1..=ROWS).map(|id| (id, id * 7919 % LENGTH)));
     rows(&old, "BEGIN ISOLATION LEVEL REPEATABLE READ").await;
     check(&old, &model, 0, 1).await;
