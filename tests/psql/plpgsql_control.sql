@@ -75,3 +75,17 @@ select endless();
 create function fibonacci(n int) returns int language plpgsql as $$
 begin return case when n < 2 then n else fibonacci(n - 1) + fibonacci(n - 2) end; end $$;
 select fibonacci(12);
+-- Integers keep the ranges of their types, and NULL stays NULL.
+\set VERBOSITY sqlstate
+do $$ declare n int := 2147483647; b bigint; begin b := n + 1; end $$;
+do $$ declare n int := 40000; s smallint; begin s := n - 1; end $$;
+do $$ declare n int := -2147483648; m int := -1; begin raise notice '%', n % m; n := n / m; end $$;
+\set VERBOSITY terse
+do $$
+declare n int := -7; z int := 0; none int; a int[] := '[2:3]={5,6}'; yes bool := true; t text;
+begin
+  t := n / 2 * 2::bigint;
+  raise notice '% % % % %', t, n % 2, n + none, a[n + 10] + 1, a[1] + 1;
+  if z = 0 or 1 / z > 0 then raise notice 'or'; end if;
+  if not (n < none) or not yes then raise notice 'never'; elsif yes and n <> z then raise notice 'and'; end if;
+end $$;

@@ -54,12 +54,16 @@ impl Functions for UserFunctions {
         (types, gives): (&[u32], u32),
         arguments: &[Value],
     ) -> Result<Vec<Value>> {
-        if let Some(name) = crate::functions::overrides::of_extension(function) {
-            return runtime.host().call(name, types, arguments, gives).map(|value| vec![value]);
-        }
-        let call = rupg_func::Call { session: runtime, args: types, ret: gives, variadic: false, want: None };
-        if let Some(values) = extensions::call(function, &call, arguments) {
-            return values;
+        // Recognising an extension's function takes a linear search, so a function with a body is ruled out first.
+        let own = runtime.names().and_then(|names| names.catalog().function(function));
+        if !own.is_some_and(|own| matches!(own.lang, SQL | PLPGSQL)) {
+            if let Some(name) = crate::functions::overrides::of_extension(function) {
+                return runtime.host().call(name, types, arguments, gives).map(|value| vec![value]);
+            }
+            let call = rupg_func::Call { session: runtime, args: types, ret: gives, variadic: false, want: None };
+            if let Some(values) = extensions::call(function, &call, arguments) {
+                return values;
+            }
         }
         let list = column_definitions::of_call(function, arguments);
         let count = arguments.len() - usize::from(list.is_some());
@@ -92,7 +96,7 @@ impl Functions for UserFunctions {
         let streams = |known: &&Function| {
             known.lang == PLPGSQL || (known.lang == SQL && (!is_in_from || known.config.is_empty()))
         };
-        let Some(known) = known.filter(|known| streams(known) && !extensions::is_native(function)) else {
+        let Some(known) = known.filter(streams) else {
             return Ok(None);
         };
         let list = column_definitions::of_call(function, arguments);

@@ -119,7 +119,7 @@ impl<H: Host> Interpreter<'_, H> {
     }
 
     pub(super) fn assert(&mut self, condition: &Sql, message: Option<&Sql>) -> Result<(), H::Error> {
-        if !self.host.checks_assertions() || self.is_true(condition)? {
+        if !self.host.checks_assertions() || self.host.is_true(condition)? {
             return Ok(());
         }
         let message = message.map_or(Ok(None), |message| self.text(message))?;

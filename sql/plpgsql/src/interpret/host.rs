@@ -99,8 +99,8 @@ pub trait Host {
 
     /// Evaluates an expression. One that has a FROM clause is NULL without a row, and fails with 21000 for several.
     fn evaluate(&mut self, expression: &Sql) -> Result<Self::Value, Self::Error>;
-    /// Casts a value to `boolean`, and returns whether it is true.
-    fn is_true(&self, value: Self::Value) -> Result<bool, Self::Error>;
+    /// Evaluates a condition, casts its value to `boolean`, and returns whether that is true.
+    fn is_true(&mut self, condition: &Sql) -> Result<bool, Self::Error>;
     /// Casts a value to `integer`. `None` is NULL.
     fn integer(&self, value: Self::Value) -> Result<Option<i32>, Self::Error>;
     /// Returns the output form of a value. `None` is NULL.

@@ -98,11 +98,6 @@ impl<H: Host> Interpreter<'_, H> {
         self.host.set(self.program.found, Constant::Boolean(is_found));
     }
 
-    fn is_true(&mut self, condition: &Sql) -> Result<bool, H::Error> {
-        let value = self.host.evaluate(condition)?;
-        self.host.is_true(value)
-    }
-
     fn integer(&mut self, expression: &Sql, if_null: &str) -> Result<i32, H::Error> {
         let value = self.host.evaluate(expression)?;
         self.host.integer(value)?.ok_or_else(|| Self::error(state::NULL_VALUE_NOT_ALLOWED, if_null))
@@ -154,7 +149,7 @@ impl<H: Host> Interpreter<'_, H> {
             }
             Kind::Loop(repeated) => return self.repeat(repeated, place),
             Kind::Exit { label, continues, condition } => {
-                let leaves = condition.as_ref().map_or(Ok(true), |condition| self.is_true(condition))?;
+                let leaves = condition.as_ref().map_or(Ok(true), |condition| self.host.is_true(condition))?;
                 let flow = if *continues { Flow::Continue(*label) } else { Flow::Exit(*label) };
                 return Ok(if leaves { flow } else { Flow::Next });
             }
@@ -185,7 +180,7 @@ impl<H: Host> Interpreter<'_, H> {
     /// Runs the first arm whose condition is true, or else the ELSE part. Returns `None` if nothing ran.
     fn branch(&mut self, branches: &Branches) -> Result<Option<Flow>, H::Error> {
         for (condition, body) in &branches.arms {
-            if self.is_true(condition)? {
+            if self.host.is_true(condition)? {
                 return self.statements(body).map(Some);
             }
         }

@@ -20,8 +20,9 @@ use table::reader::Reader;
 
 use super::{Session, host::SessionHost};
 
-/// How long reads may share a snapshot. A loop that polls a table sees a commit at most this much later.
-const SHARING_TIME: Duration = Duration::from_millis(10);
+/// How long reads may share a snapshot. A loop that polls a table without sleeping sees a commit at most this much
+/// later. A new snapshot costs about five round trips, until the own replicas can serve it.
+const SHARING_TIME: Duration = Duration::from_millis(50);
 /// The number of reads at one snapshot that go to the leaders. Using the own replicas costs a leader some messages,
 /// which only a longer series repays.
 const LEADER_READS: u32 = 2;

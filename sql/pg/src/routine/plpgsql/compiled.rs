@@ -61,6 +61,8 @@ pub(super) struct Compiled {
     pub name: Rc<str>,
     /// The type of the result, or of each row of a set.
     pub gives: u32,
+    /// That type is a composite type, or a domain over one.
+    pub gives_composite: bool,
     pub is_set: bool,
     /// The variables of the input parameters.
     pub inputs: Vec<VariableId>,
@@ -150,6 +152,7 @@ impl Compiled {
         Ok(Compiled {
             name: signature.name.as_str().into(),
             gives: oid::VOID,
+            gives_composite: false,
             is_set: signature.is_set,
             inputs: Vec::new(),
             outputs: Vec::new(),
@@ -194,6 +197,7 @@ impl Compiled {
         Ok(Compiled {
             name: runtime.output(oid::REGPROCEDURE, &Value::Oid(known.oid))?.into(),
             gives,
+            gives_composite: types::is_complex(types::base(gives)),
             inputs,
             outputs,
             output_row: has_row.then(|| Shape::new(oid::RECORD, fields)),

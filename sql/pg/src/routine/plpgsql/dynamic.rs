@@ -44,10 +44,12 @@ const MAX_DYNAMIC_QUERIES: usize = 16;
 /// The length in bytes of the longest such statement.
 const MAX_DYNAMIC_BYTES: usize = 4096;
 
-/// The latest statements of EXECUTE that another analysis would not change, each with its text and the types of its
-/// parameters, the newest first.
+/// A statement of EXECUTE: its text, the types of its parameters, and its analysed form.
+type DynamicQuery = (Rc<str>, Vec<u32>, Rc<Query>);
+
+/// The latest statements of EXECUTE that another analysis would not change, the newest first.
 #[derive(Default)]
-pub(in crate::routine) struct DynamicQueries(RefCell<Vec<(Rc<str>, Vec<u32>, Rc<Query>)>>);
+pub(in crate::routine) struct DynamicQueries(RefCell<Vec<DynamicQuery>>);
 
 impl DynamicQueries {
     fn get(&self, text: &str, values: &[Typed]) -> Option<Rc<Query>> {

@@ -90,13 +90,17 @@ impl Host for Call<'_, '_> {
     fn evaluate(&mut self, expression: &Sql) -> Result<Typed> {
         self.value_of_expression(expression)
     }
-    fn is_true(&self, value: Typed) -> Result<bool> {
-        Ok(cast(self.frame, value, oid::BOOL, -1)?.as_bool() == Some(true))
+    #[inline]
+    fn is_true(&mut self, condition: &Sql) -> Result<bool> {
+        self.truth_of(condition)
     }
     fn integer(&self, value: Typed) -> Result<Option<i32>> {
         Ok(if let Value::Int4(number) = cast(self.frame, value, oid::INT4, -1)? { Some(number) } else { None })
     }
     fn text(&self, typed: &Typed) -> Result<Option<String>> {
+        if let (Value::Text(text), oid::TEXT | oid::REFCURSOR) = (&typed.value, typed.oid) {
+            return Ok(Some(text.clone()));
+        }
         let runtime = self.frame.runtime();
         runtime.activate();
         (!typed.value.is_null()).then(|| runtime.output(typed.oid, &typed.value)).transpose()

@@ -4,11 +4,13 @@
 //!   compiled    the session's cache of parsed functions
 //!   bind        turns the variables in a statement into parameters
 //!   query       analyses statements, and keeps them while they are valid
+//!   arithmetic  a shortcut for expressions over integers
 //!   dynamic     EXECUTE and utility statements
 //!   variables   reads and assigns variables;   types: the fields of rows, and casts
 //!   rows        FOR loops and cursors;   results: RETURN and its sets
 //! ```
 
+mod arithmetic;
 mod bind;
 mod compiled;
 mod dynamic;

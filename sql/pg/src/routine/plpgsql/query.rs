@@ -19,14 +19,15 @@ use rupg_types::{Value, oid};
 
 use super::{
     Call,
+    arithmetic::Arithmetic,
     bind::Binding,
     dynamic,
-    types::{Shape, Typed},
+    types::{Shape, Typed, cast},
     variables::Row,
 };
 use crate::{
     AnalyzerCatalog, Kind, ParsedStatement, Rows, Runtime, Statement, WriteKind,
-    eval::{self, ColumnId, Environment, Scalar, SubplanId},
+    eval::{self, ColumnId, Environment, Scalar, SubplanId, fast_path},
     functions::{host::RowSink, overrides},
     oids::{self, SQL},
     parse::{newer_keywords, parsed::parse, plpgsql::in_source, tokens::Edits, walk::visit},
@@ -168,6 +169,8 @@ pub(super) struct BoundQuery {
     /// A simple expression with its type and type modifier. Its registers are the variables, and its subplans are the
     /// parameters that stand for fields.
     simple: Option<(Scalar, u32, i32)>,
+    /// The same expression, if it only computes with integers and booleans.
+    arithmetic: Option<Arithmetic>,
     /// For an assignment of a string constant: the constant, and its value once it has been read as the target's type.
     pub literal: Option<(String, OnceCell<Typed>)>,
     /// If the expression appends to the array in a variable: that variable, and the new element.
@@ -197,6 +200,7 @@ impl BoundQuery {
             _ => None,
         });
         let looks_up_objects = query.reads_catalog || query.statements().any(looks_up_objects);
+        let arithmetic = simple.as_ref().and_then(Arithmetic::of);
         let column = query.columns.as_ref().and_then(|columns| columns.fields.first());
         let simple = simple.zip(column).map(|(expr, column)| (Scalar::new(expr), column.oid, column.type_mod));
         if let Some(session) = runtime.host().statements() {
@@ -207,6 +211,7 @@ impl BoundQuery {
             query: Rc::new(query),
             binding,
             simple,
+            arithmetic,
             literal: None,
             append,
             checked: Cell::new(frame.generation()),
@@ -474,6 +479,31 @@ impl Call<'_, '_> {
         Ok(value)
     }
 
+    /// Computes an expression as the integer type `of`, if the shortcut for integers can.
+    #[inline]
+    pub(super) fn integer_of(&self, bound: &BoundQuery, of: u32) -> Option<Value> {
+        let arithmetic = bound.arithmetic.as_ref().filter(|_| !matches!(bound.simple, Some((_, oid::BOOL, _))))?;
+        fast_path::integer(arithmetic.value(self, &bound.binding)?, of)
+    }
+
+    /// Evaluates a condition. NULL counts as false.
+    #[inline]
+    pub(super) fn truth_of(&self, sql: &Sql) -> Result<bool> {
+        let value = match sql.variable {
+            Some(id) => self.value_of(id),
+            None => {
+                let bound = self.expression(sql)?;
+                if let (Some(arithmetic), Some((_, oid::BOOL, _))) = (&bound.arithmetic, &bound.simple)
+                    && let Some(truth) = arithmetic.value(self, &bound.binding)
+                {
+                    return Ok(truth != 0);
+                }
+                self.value_of_query(sql, &bound)?
+            }
+        };
+        Ok(cast(self.frame, value, oid::BOOL, -1)?.as_bool() == Some(true))
+    }
+
     #[inline]
     pub(super) fn value_of_expression(&self, sql: &Sql) -> Result<Typed> {
         match sql.variable {
@@ -485,6 +515,7 @@ impl Call<'_, '_> {
     #[inline]
     pub(super) fn value_of_query(&self, sql: &Sql, bound: &BoundQuery) -> Result<Typed> {
         match &bound.simple {
+            Some((_, oid, _)) if let Some(value) = self.integer_of(bound, *oid) => Ok(Typed::new(value, *oid)),
             Some((simple, oid, type_mod)) => {
                 Ok(Typed { value: self.compute(simple, bound)?, oid: *oid, type_mod: *type_mod })
             }

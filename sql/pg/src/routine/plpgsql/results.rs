@@ -89,7 +89,7 @@ impl Results {
         let is_bare = !function.is_set && list.as_ref().is_some_and(|list| list.len() == 1);
         let expected = match function.gives {
             oid::RECORD => function.output_row.clone().or_else(|| list.map(|list| Shape::new(oid::RECORD, list))),
-            gives if types::is_complex(types::base(gives)) => Some(Shape::of_type(frame, gives)?),
+            gives if function.gives_composite => Some(Shape::of_type(frame, gives)?),
             _ => None,
         };
         let values = if function.is_set { ResultSet::spilling(frame) } else { ResultSet::default() };

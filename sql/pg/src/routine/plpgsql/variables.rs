@@ -216,6 +216,13 @@ impl Call<'_, '_> {
             return self.store_target(target, self.value_of(source));
         }
         let bound = self.expression(expression)?;
+        if target.path.is_empty()
+            && declared.class == TypeClass::Scalar
+            && let Some(value) = self.integer_of(&bound, declared.oid)
+        {
+            self.values[id] = value;
+            return Ok(());
+        }
         if let Some((extended, element)) = &bound.append
             && *extended == id
             && target.path.is_empty()

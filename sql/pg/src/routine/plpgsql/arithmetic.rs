@@ -1,0 +1,164 @@
+//! A shortcut for the simple expressions that only compute with integers and booleans, such as the counters and the
+//! conditions of loops. It works on machine integers, with 0 and 1 for booleans.
+//!
+//! The shortcut has no effects and no errors. For NULL, an overflow or a division by zero it yields nothing, and the
+//! expression is then evaluated in the ordinary way.
+
+use plpgsql::VariableId;
+use rupg_analyze::{BoolOp, Expr, ExprKind, Func, Subscript};
+use rupg_pgcatalog::builtin;
+use rupg_types::{ArrayDim, Value, oid};
+
+use super::{Call, bind::Binding};
+use crate::eval;
+
+#[derive(Clone, Copy)]
+pub(super) enum Operator {
+    Add,
+    Subtract,
+    Multiply,
+    Divide,
+    Remainder,
+    And,
+    Or,
+    /// A comparison, with its results for less, equal and greater.
+    Compare([bool; 3]),
+}
+
+/// An expression over integers and booleans.
+pub(super) enum Arithmetic {
+    Constant(i64),
+    Variable(VariableId),
+    /// The field that the parameter at this 0-based position stands for.
+    Field(usize),
+    /// An element of the array in a variable.
+    Element(VariableId, Box<Arithmetic>),
+    /// An operator, its operands, and the oid of its result's type.
+    Operation(Operator, Box<[Arithmetic; 2]>, u32),
+}
+
+fn is_integer(of: u32) -> bool {
+    matches!(of, oid::INT2 | oid::INT4 | oid::INT8)
+}
+
+#[inline]
+fn number(value: &Value) -> Option<i64> {
+    match value {
+        Value::Int4(number) => Some(i64::from(*number)),
+        Value::Int8(number) => Some(*number),
+        Value::Int2(number) => Some(i64::from(*number)),
+        Value::Bool(truth) => Some(i64::from(*truth)),
+        _ => None,
+    }
+}
+
+impl Operator {
+    fn named(name: &str) -> Option<Self> {
+        Some(match name {
+            "+" => Operator::Add,
+            "-" => Operator::Subtract,
+            "*" => Operator::Multiply,
+            "/" => Operator::Divide,
+            "%" => Operator::Remainder,
+            "=" | "<>" | "<" | "<=" | ">" | ">=" => Operator::Compare(['<', '=', '>'].map(|sign| name.contains(sign))),
+            _ => return None,
+        })
+    }
+
+    #[inline]
+    fn apply(self, left: i64, right: i64) -> Option<i64> {
+        match self {
+            Operator::Add => left.checked_add(right),
+            Operator::Subtract => left.checked_sub(right),
+            Operator::Multiply => left.checked_mul(right),
+            Operator::Divide => left.checked_div(right),
+            Operator::Remainder => left.checked_rem(right),
+            Operator::And => Some(left & right),
+            Operator::Or => Some(left | right),
+            Operator::Compare(results) => Some(i64::from(results[(left.cmp(&right) as i8 + 1) as usize])),
+        }
+    }
+}
+
+impl Arithmetic {
+    /// Translates a simple expression whose registers are the variables, and whose subplans are fields. Returns `None`
+    /// if it has other types or operations.
+    pub(super) fn of(expr: &Expr) -> Option<Self> {
+        if !is_integer(expr.ty) && expr.ty != oid::BOOL {
+            return None;
+        }
+        let operation = |operator, left, right| Arithmetic::Operation(operator, Box::new([left, right]), expr.ty);
+        match &expr.kind {
+            ExprKind::Const(value) => number(value).map(Arithmetic::Constant),
+            ExprKind::Var(_) => eval::as_column(expr).map(|register| Arithmetic::Variable(register.index())),
+            ExprKind::SubColumn(position) => Some(Arithmetic::Field(*position)),
+            ExprKind::Subscript(subscript) => Arithmetic::element(subscript),
+            ExprKind::Func(call) => Arithmetic::call(call).map(|(operator, [left, right])| operation(operator, left, right)),
+            ExprKind::Bool(operator, operands) => {
+                let mut operands = operands.iter().map(Arithmetic::of).collect::<Option<Vec<_>>>()?.into_iter();
+                let connective = match operator {
+                    BoolOp::And => Operator::And,
+                    BoolOp::Or => Operator::Or,
+                    BoolOp::Not => return Some(operation(Operator::Subtract, Arithmetic::Constant(1), operands.next()?)),
+                };
+                operands.reduce(|left, right| operation(connective, left, right))
+            }
+            _ => None,
+        }
+    }
+
+    fn element(subscript: &Subscript) -> Option<Self> {
+        let ([Some(index)], None, None) = (&subscript.upper[..], &subscript.lower, &subscript.assign) else {
+            return None;
+        };
+        Some(Arithmetic::Element(eval::as_column(&subscript.container)?.index(), Box::new(Arithmetic::of(index)?)))
+    }
+
+    /// Translates a built-in operator on two integers. A cast between integer types becomes an addition of 0.
+    fn call(call: &Func) -> Option<(Operator, [Arithmetic; 2])> {
+        if call.oid >= rupg_catalog::FIRST_NORMAL_OID || !call.args.iter().all(|argument| is_integer(argument.ty)) {
+            return None;
+        }
+        match &call.args[..] {
+            [only] if matches!(builtin::proc_by_oid(call.oid)?.name, "int2" | "int4" | "int8") => {
+                Some((Operator::Add, [Arithmetic::of(only)?, Arithmetic::Constant(0)]))
+            }
+            [left, right] => {
+                let operator = builtin::operators().iter().find(|row| row.code == call.oid)?;
+                Some((Operator::named(operator.name)?, [Arithmetic::of(left)?, Arithmetic::of(right)?]))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the expression's value for the current variables, unless it is NULL or an error.
+    #[inline]
+    pub(super) fn value(&self, call: &Call<'_, '_>, binding: &Binding) -> Option<i64> {
+        match self {
+            Arithmetic::Constant(constant) => Some(*constant),
+            Arithmetic::Variable(id) => number(call.values.get(*id)?),
+            _ => self.computed(call, binding),
+        }
+    }
+
+    fn computed(&self, call: &Call<'_, '_>, binding: &Binding) -> Option<i64> {
+        match self {
+            Arithmetic::Operation(operator, operands, of) => {
+                let result = operator.apply(operands[0].value(call, binding)?, operands[1].value(call, binding)?)?;
+                match *of {
+                    oid::INT4 => i32::try_from(result).ok().map(i64::from),
+                    oid::INT2 => i16::try_from(result).ok().map(i64::from),
+                    _ => Some(result),
+                }
+            }
+            Arithmetic::Element(id, index) => {
+                let Value::Array(array) = call.values.get(*id)? else { return None };
+                let [ArrayDim { lower, .. }] = array.dims[..] else { return None };
+                let at = index.value(call, binding)?.checked_sub(i64::from(lower))?;
+                number(array.values.get(usize::try_from(at).ok()?)?.as_ref()?)
+            }
+            Arithmetic::Field(position) => number(&binding.argument(*position, call).ok()?),
+            Arithmetic::Constant(_) | Arithmetic::Variable(_) => self.value(call, binding),
+        }
+    }
+}
