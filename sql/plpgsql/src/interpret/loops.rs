@@ -13,7 +13,9 @@ impl<H: Host> Interpreter<'_, H> {
     pub(super) fn repeat(&mut self, repeated: &Loop, place: Place) -> Result<Flow, H::Error> {
         let (flow, has_run) = match &repeated.head {
             LoopHead::Endless => return Ok(self.iterate(repeated, place, |_| Ok(true))?.0),
-            LoopHead::While(condition) => return Ok(self.iterate(repeated, place, |this| this.host.is_true(condition))?.0),
+            LoopHead::While(condition) => {
+                return Ok(self.iterate(repeated, place, |this| this.host.is_true(condition))?.0);
+            }
             LoopHead::Integers(range) => self.over_integers(repeated, place, range)?,
             LoopHead::Rows(destination, query) => {
                 let command = self.command(query)?;

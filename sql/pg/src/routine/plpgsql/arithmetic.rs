@@ -93,13 +93,17 @@ impl Arithmetic {
             ExprKind::Var(_) => eval::as_column(expr).map(|register| Arithmetic::Variable(register.index())),
             ExprKind::SubColumn(position) => Some(Arithmetic::Field(*position)),
             ExprKind::Subscript(subscript) => Arithmetic::element(subscript),
-            ExprKind::Func(call) => Arithmetic::call(call).map(|(operator, [left, right])| operation(operator, left, right)),
+            ExprKind::Func(call) => {
+                Arithmetic::call(call).map(|(operator, [left, right])| operation(operator, left, right))
+            }
             ExprKind::Bool(operator, operands) => {
                 let mut operands = operands.iter().map(Arithmetic::of).collect::<Option<Vec<_>>>()?.into_iter();
                 let connective = match operator {
                     BoolOp::And => Operator::And,
                     BoolOp::Or => Operator::Or,
-                    BoolOp::Not => return Some(operation(Operator::Subtract, Arithmetic::Constant(1), operands.next()?)),
+                    BoolOp::Not => {
+                        return Some(operation(Operator::Subtract, Arithmetic::Constant(1), operands.next()?));
+                    }
                 };
                 operands.reduce(|left, right| operation(connective, left, right))
             }

@@ -122,7 +122,9 @@ impl Call<'_, '_> {
                 let shape = Shape::of_row(frame, typed.oid, &row)?;
                 (shape.row(row.values), Some(shape))
             }
-            (TypeClass::Record, value) if let Some(shape) = self.shapes[id].clone().filter(|it| it.oid != oid::RECORD) => {
+            (TypeClass::Record, value)
+                if let Some(shape) = self.shapes[id].clone().filter(|it| it.oid != oid::RECORD) =>
+            {
                 (cast(frame, Typed { value, ..typed }, shape.oid, -1)?, Some(shape))
             }
             (TypeClass::Record | TypeClass::Composite, _) => return Err(mismatch(NO_ROW)),
