@@ -122,7 +122,9 @@ impl Call<'_, '_> {
                 let shape = Shape::of_row(frame, typed.oid, &row)?;
                 (shape.row(row.values), Some(shape))
             }
-            (TypeClass::Record, value) if let Some(shape) = self.shapes[id].clone().filter(|it| it.oid != oid::RECORD) => {
+            (TypeClass::Record, value)
+                if let Some(shape) = self.shapes[id].clone().filter(|it| it.oid != oid::RECORD) =>
+            {
                 (cast(frame, Typed { value, ..typed }, shape.oid, -1)?, Some(shape))
             }
             (TypeClass::Record | TypeClass::Composite, _) => return Err(mismatch(NO_ROW)),
@@ -216,6 +218,13 @@ impl Call<'_, '_> {
             return self.store_target(target, self.value_of(source));
         }
         let bound = self.expression(expression)?;
+        if target.path.is_empty()
+            && declared.class == TypeClass::Scalar
+            && let Some(value) = self.integer_of(&bound, declared.oid)
+        {
+            self.values[id] = value;
+            return Ok(());
+        }
         if let Some((extended, element)) = &bound.append
             && *extended == id
             && target.path.is_empty()
