@@ -43,6 +43,9 @@ pub(crate) struct Subject<'a> {
 /// The base type of each operand that an analysis has reached, by its number in the order of [`each_site`].
 pub(super) type OperandTypes = BTreeMap<usize, u32>;
 
+/// The type of each operand of a site; `None` for one that no analysis has reached.
+pub(super) type KnownTypes = Vec<Option<u32>>;
+
 /// An environment that records the types of the probes.
 struct Recorder<'a> {
     env: &'a dyn Env,
@@ -147,7 +150,7 @@ impl Subject<'_> {
         &self,
         tree: &mut Node,
         (chooser, types): (&Chooser<'_>, &OperandTypes),
-        visit: &mut dyn FnMut(Site<'_>, usize, Vec<Option<u32>>),
+        visit: &mut dyn FnMut(Site<'_>, usize, KnownTypes),
     ) {
         let mut next = 0;
         each_site(tree, self.results, chooser.env, &mut |site| {
