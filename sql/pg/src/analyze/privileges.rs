@@ -114,8 +114,7 @@ fn check_calls(query: &Query, end: usize, of_views: &[&Expr], check: &dyn Fn(u32
         };
         // Skip calls without a source location: they come from a stored expression, such as a default.
         if let (Some(function), Some(_)) = (called, expr.location.filter(|at| (1..end).contains(at))) {
-            check(overrides::original(function))
-                .map_err(|error| error.with_position(expr.location))?;
+            check(overrides::original(function)).map_err(|error| error.with_position(expr.location))?;
         }
         next.extend(expr.children());
     }

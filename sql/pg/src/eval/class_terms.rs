@@ -121,7 +121,8 @@ pub fn search_paths(operator: &str, operand: &Value) -> Option<TermQuery> {
     if operator != IS_ANCESTOR {
         return (!labels.is_empty()).then(|| TermQuery::Prefix(path_term(&labels)));
     }
-    let ancestors = BTreeSet::from_iter((0..=labels.len().min(MAX_TERM_BYTES)).map(|count| path_term(&labels[..count])));
+    let ancestors =
+        BTreeSet::from_iter((0..=labels.len().min(MAX_TERM_BYTES)).map(|count| path_term(&labels[..count])));
     Some(TermQuery::Any(ancestors.into_iter().map(TermQuery::Term).collect()))
 }
 

@@ -203,7 +203,8 @@ impl Subject<'_> {
             }
             in_lists::spell_out(&mut variant);
             let recorder = Recorder { env: chooser.env, types: RefCell::default() };
-            while let Some(place) = (self.analyse)(variant.clone(), &recorder).err().as_ref().and_then(json_subscripts::refused)
+            while let Some(place) =
+                (self.analyse)(variant.clone(), &recorder).err().as_ref().and_then(json_subscripts::refused)
                 && json_subscripts::spell_out(&mut variant, place)
             {}
             (types, analysed) = (recorder.types.into_inner(), probes);

@@ -207,7 +207,9 @@ impl AnalyzerCatalog {
         let text = " ".repeat(range.start) + &whole[range];
         let analyse = |tree: Node, env: &dyn Env| match parsed.kind() {
             Kind::Rows => rupg_analyze::analyze(&tree, env, parameters).map(drop),
-            _ => rupg_analyze::define(&tree, parsed.text(), env, &mut (**self.catalog()).clone(), OWNER).result.map(drop),
+            _ => {
+                rupg_analyze::define(&tree, parsed.text(), env, &mut (**self.catalog()).clone(), OWNER).result.map(drop)
+            }
         };
         let result = match &parsed.node {
             Node::CreateFunctionStmt(create) => create.returnType.clone().map(Node::TypeName),
