@@ -331,8 +331,8 @@ impl<'a> RequestedObjects<'a> {
         }
     }
 
-    /// Adds the objects that a statement can use without naming them: casts, and text search objects, which a setting or
-    /// a column may name.
+    /// Adds the objects that a statement can use without naming them: casts, and text search objects, which a setting
+    /// or a column may name.
     fn unnamed(&mut self) {
         let snapshot = self.snapshot;
         let all = TEXT_SEARCH.into_iter().chain([ObjectKind::Cast]).flat_map(|kind| snapshot.of_kind(kind));

@@ -43,8 +43,8 @@ const IS_ANCESTOR: &str = "is an ancestor of";
 const IS_DESCENDANT: &str = "is a descendant of";
 const MATCHES_PATTERN: &str = "matches the lquery";
 
-/// If the expression calls an operator of `pg_trgm` or `ltree` that an index can serve, returns the names of the operator
-/// and of its commutator, and the two operands.
+/// If the expression calls an operator of `pg_trgm` or `ltree` that an index can serve, returns the names of the
+/// operator and of its commutator, and the two operands.
 pub fn extension_call(expr: &Expr) -> Option<([&'static str; 2], &Expr, &Expr)> {
     let ExprKind::Func(call) = &expr.kind else { return None };
     let [left, right, ..] = &call.args[..] else { return None };

@@ -158,8 +158,8 @@ impl AnalyzerCatalog {
         )
     }
 
-    /// Writes the user-defined casts into a statement that [`TextKind::parse`] has made. The FROM clause `from` supplies
-    /// its columns. Returns the text without its prefix, or `None` if it needs no cast.
+    /// Writes the user-defined casts into a statement that [`TextKind::parse`] has made. The FROM clause `from`
+    /// supplies its columns. Returns the text without its prefix, or `None` if it needs no cast.
     fn expressions_with_casts(
         &self,
         kind: TextKind,

@@ -64,8 +64,8 @@ pub(super) struct Site<'n> {
     pub placement: Placement,
 }
 
-/// Calls `visit` for each site of `tree`, inner sites first. `visit` may replace the operands. `results` holds the types
-/// to which the items of a list, the columns of a query or the value of RETURN are assigned, if they are.
+/// Calls `visit` for each site of `tree`, inner sites first. `visit` may replace the operands. `results` holds the
+/// types to which the items of a list, the columns of a query or the value of RETURN are assigned, if they are.
 ///
 /// The tree is changed where [`Placement::Outside`] applies.
 pub(super) fn each_site(tree: &mut Node, results: &[u32], env: &dyn Env, visit: &mut dyn FnMut(Site<'_>)) {
