@@ -44,7 +44,13 @@ pub struct Database {
 
 /// Returns the built-in databases, which every cluster has.
 fn fixed() -> [Database; 3] {
-    let new = |id, name: &str, is_template, connects| Database { id, name: name.to_owned(), is_template, connects, advisory_namespace: FIRST };
+    let new = |id, name: &str, is_template, connects| Database {
+        id,
+        name: name.to_owned(),
+        is_template,
+        connects,
+        advisory_namespace: FIRST,
+    };
     [new(FIRST, "postgres", false, true), new(1, "template1", true, true), new(2, "template0", true, false)]
 }
 

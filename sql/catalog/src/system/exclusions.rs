@@ -60,7 +60,8 @@ pub fn key_list(snapshot: &CatalogSnapshot, table: &TableDescriptor, id: u32) ->
         has_expression.then(|| CreateIndex::parse(&indexes::shown(snapshot, table, index).definition.pretty));
     let label = |key: IndexKey| match key.expr.form {
         ExpressionForm::Column(_) | ExpressionForm::Call => key.expr.text,
-        _ => pg::ddl::collated_column(&key.expr.text).map_or_else(|| format!("({})", key.expr.text), |name| quoted(&name)),
+        _ => pg::ddl::collated_column(&key.expr.text)
+            .map_or_else(|| format!("({})", key.expr.text), |name| quoted(&name)),
     };
     match deparsed {
         Some(Ok(create)) => Vec::from_iter(create.keys.into_iter().map(label)).join(", "),

@@ -197,10 +197,13 @@ pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Expres
     let (definition, names) = (index.statement(table), analyzer_catalog::of_table(table, snapshot).ok());
     // Try to deparse the whole CREATE INDEX statement. That works only for btree and hash indexes; for other methods,
     // fall through and deparse each expression separately.
-    if let Some(mut shown) = names.as_ref().and_then(|names| names.shown_index(&index.name, &definition, &schemas).ok()) {
+    if let Some(mut shown) = names.as_ref().and_then(|names| names.shown_index(&index.name, &definition, &schemas).ok())
+    {
         // The rupg library does not keep an index's storage parameters.
         let clause = super::functions::with_clause(&index.clauses().parameters);
-        for text in [&mut shown.definition.plain, &mut shown.definition.pretty].into_iter().filter(|_| !clause.is_empty()) {
+        for text in
+            [&mut shown.definition.plain, &mut shown.definition.pretty].into_iter().filter(|_| !clause.is_empty())
+        {
             *text = pg::ddl::with_index_parameters(text, &clause).unwrap_or_else(|_| text.clone());
         }
         return shown;

@@ -12,7 +12,7 @@ use rupg_common::{Error, Result, SqlState};
 use super::{Definition, Provider};
 
 /// The version of the keys that this build computes. It must change with the versions of `icu_collator` and its data,
-/// with the options that a locale is translated to, and with [`punctuation_level`]. Indexes record it.
+/// with the options that a locale is translated to, and with `punctuation_level`. Indexes record it.
 pub const KEY_VERSION: &str = "icu4x-2.4.1";
 
 /// The number of collators at which a process refuses to open another locale, because collators are never freed.

@@ -13,12 +13,10 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{Node, RangeTableFunc, RangeTableFuncCol};
 
 use super::source::scope::strings;
-use crate::{
-    parse::{
-        parsed::{not_yet, quoted},
-        tokens::{Edits, Tokens},
-        walk::each_node,
-    },
+use crate::parse::{
+    parsed::{not_yet, quoted},
+    tokens::{Edits, Tokens},
+    walk::each_node,
 };
 
 /// The name of the set-returning function.

@@ -32,7 +32,9 @@ pub use self::{
     alter_table::{AlterAction, AlterTable, ColumnAction, DetachMode, Hint, TriggerSelection},
     column::{ColumnDefinition, ColumnValue, IdentityClause},
     constraint::{CheckClause, Constraint, Deferral, ForeignKeyClause, KeyClause, ReferentialAction},
-    create_index::{CreateIndex, ExclusionClause, IndexKey, collated_column, exclusion_definition, with_index_parameters},
+    create_index::{
+        CreateIndex, ExclusionClause, IndexKey, collated_column, exclusion_definition, with_index_parameters,
+    },
     create_table::{CommitAction, CreateTable, LikeClause},
     create_table_as::CreateTableAs,
     expression::{Expression, ExpressionForm},

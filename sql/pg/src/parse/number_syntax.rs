@@ -6,7 +6,10 @@
 use rupg_analyze::types;
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Session;
-use rupg_sql::{nodes::{CreateFunctionStmt, Node}, token};
+use rupg_sql::{
+    nodes::{CreateFunctionStmt, Node},
+    token,
+};
 use rupg_types::oid;
 
 use crate::parse::{

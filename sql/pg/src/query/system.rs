@@ -115,7 +115,11 @@ fn query_for_function(node: &mut Node) {
 /// Rewrites a parse tree so that its references to system relations resolve to their PostgreSQL 15 definitions instead
 /// of the rupg library's newer ones. Returns the catalog `names` with those definitions added. `path` is the search
 /// path, which has `pg_catalog` only if a schema other than the temporary one precedes it.
-pub(crate) fn put_into_text(node: &mut Node, names: Arc<AnalyzerCatalog>, path: &[String]) -> Result<Arc<AnalyzerCatalog>> {
+pub(crate) fn put_into_text(
+    node: &mut Node,
+    names: Arc<AnalyzerCatalog>,
+    path: &[String],
+) -> Result<Arc<AnalyzerCatalog>> {
     let before = &path[..path.iter().position(|schema| schema == relations::PG_CATALOG).unwrap_or(0)];
     let hiding = |name: &str| {
         let catalog = names.catalog();

@@ -208,7 +208,10 @@ impl SessionAdvisoryLocks {
         let owner = self.ask().await?;
         let _taking = AcquireGuard { advisory: self, name, shared };
         match owner
-            .lock_rows(&[name.queue(self.namespace)], &RowLock { mode, on_locked, absent: true, label: ask.label.clone() })
+            .lock_rows(
+                &[name.queue(self.namespace)],
+                &RowLock { mode, on_locked, absent: true, label: ask.label.clone() },
+            )
             .await
         {
             Ok(_) => {}

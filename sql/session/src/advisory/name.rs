@@ -61,8 +61,7 @@ impl Name {
 
     /// Decodes the lock name from a key made by [`Name::queue`]. Returns `None` for any other key.
     pub fn of_queue(key: &[u8]) -> Option<Name> {
-        let name: &[u8; NAME_LEN] =
-            key.strip_prefix(&index_prefix(SQL_KEYSPACE, TABLE, QUEUES)[..])?.first_chunk()?;
+        let name: &[u8; NAME_LEN] = key.strip_prefix(&index_prefix(SQL_KEYSPACE, TABLE, QUEUES)[..])?.first_chunk()?;
         let word = |at: usize| u32::from_be_bytes([name[at], name[at + 1], name[at + 2], name[at + 3]]);
         match name[0] {
             1 => Some(Name::One((u64::from(word(1)) << 32 | u64::from(word(5))) as i64)),

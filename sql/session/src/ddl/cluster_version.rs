@@ -1,6 +1,6 @@
 //! The cluster version that a changed table needs because of other tables and types.
 //!
-//! What a record shows by itself is checked at the commit ([`catalog::CatalogChanges::gated_features`]).
+//! What a record shows by itself is checked at the commit ([`catalog::changes::CatalogChanges::gated_features`]).
 
 use catalog::{CatalogSnapshot, Table};
 use proto::version::Feature;

@@ -289,7 +289,9 @@ fn remove_part(pending: &mut PendingDdl, object: &Object, part: Address) -> SqlR
 /// Fails with 0A000 for the forms of DROP INDEX CONCURRENTLY that PostgreSQL refuses.
 fn check_concurrent(catalog: &CatalogSnapshot, names: &[TableName], cascade: bool) -> SqlResult<()> {
     let is_partitioned = |(schema, name): &TableName| {
-        catalog.table_of_index(schema.as_deref(), name).is_some_and(|table| table.family.partitioned_by.is_some() && !table.is_temporary())
+        catalog
+            .table_of_index(schema.as_deref(), name)
+            .is_some_and(|table| table.family.partitioned_by.is_some() && !table.is_temporary())
     };
     let message = match names {
         [_, _, ..] => "DROP INDEX CONCURRENTLY does not support dropping multiple objects".to_owned(),

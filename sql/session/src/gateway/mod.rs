@@ -236,8 +236,9 @@ impl Gateway {
         let store = self.config.client.local_store().map_or(0, |store| store.0);
         let sequences = Arc::new(Sequences::new(Arc::clone(&self.pools)));
         let namespace = startup.2.advisory_namespace;
-        let advisory =
-            |pid| SessionAdvisoryLocks::new(self.config.clone(), Arc::clone(catalog), self.id(), pid, namespace, self.plant);
+        let advisory = |pid| {
+            SessionAdvisoryLocks::new(self.config.clone(), Arc::clone(catalog), self.id(), pid, namespace, self.plant)
+        };
         self.backends.enter(store, startup, sequences, self.now_us(), advisory)
     }
 

@@ -135,7 +135,9 @@ impl Operator for ScanState {
                 Step::Pending => self.fill(node, execution)?,
                 Step::End if let (Some(nearest), Access::Nearest(scan)) = (&mut self.nearest, &node.access) => {
                     let needs_rows = !self.output.as_ref().is_some_and(Output::reads_only_key);
-                    let Some(cursor) = nearest.next_cursor(node, scan, needs_rows, execution)? else { return Ok(false) };
+                    let Some(cursor) = nearest.next_cursor(node, scan, needs_rows, execution)? else {
+                        return Ok(false);
+                    };
                     self.cursor = cursor;
                 }
                 Step::End => match self.row_keys.as_mut().map_or(Ok(None), |keys| keys.next_cursor())? {

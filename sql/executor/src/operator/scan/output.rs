@@ -72,7 +72,8 @@ impl Output {
 
     /// Returns whether a row's key has everything that the scan outputs or tests.
     pub(super) fn reads_only_key(&self) -> bool {
-        !self.has_system_columns && self.late.as_deref().into_iter().chain([&self.early]).all(RowDecoder::reads_only_key)
+        !self.has_system_columns
+            && self.late.as_deref().into_iter().chain([&self.early]).all(RowDecoder::reads_only_key)
     }
 
     /// Resets the state for a new run of the scan.

@@ -163,7 +163,8 @@ impl Comparisons {
         if values.iter().any(Datum::is_null) {
             return Ok(None);
         }
-        let group = digest(values.iter().zip(&self.keys).filter(|(_, key)| matches!(key.comparison, Comparison::Equal)));
+        let group =
+            digest(values.iter().zip(&self.keys).filter(|(_, key)| matches!(key.comparison, Comparison::Equal)));
         let extents_at = |at: Option<usize>| at.map(|at| self.keys[at].extents(&values[at])).transpose();
         let (outer, inner) = (extents_at(self.outer)?.unwrap_or_else(|| vec![extents::ALL]), extents_at(self.inner)?);
         let is_empty = outer.is_empty() || inner.as_ref().is_some_and(Vec::is_empty);
