@@ -31,3 +31,9 @@ ALTER TABLE ONLY trip ALTER km SET NOT NULL;
 ALTER TABLE ONLY trip ALTER driver DROP NOT NULL;
 SELECT pg_index_column_has_property('own_km'::regclass, 1, 'asc'), pg_index_column_has_property('own_hash'::regclass, 1, 'orderable'),
   pg_index_has_property('own_hash'::regclass, 'clusterable');
+-- A dump creates each partition's index itself, so the parent's has ONLY whatever its method.
+CREATE TABLE note (day int, facts jsonb, span int4range) PARTITION BY RANGE (day);
+CREATE TABLE note_old PARTITION OF note FOR VALUES FROM (0) TO (10);
+CREATE INDEX ON note USING gin ((facts -> 'tags')) WHERE day > 0;
+CREATE INDEX ON note USING gist (span);
+SELECT indexdef FROM pg_indexes WHERE tablename LIKE 'note%' ORDER BY indexname;

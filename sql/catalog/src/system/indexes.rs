@@ -224,6 +224,10 @@ pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Expres
         let name = quoted(&class.name);
         text.replace(&format!(" {}.{name}", quoted(&class.schema)), &format!(" {name}"))
     });
+    // Each partition's index has its own definition, so that of a partitioned table is shown with ONLY.
+    let only = if table.family.partitioned_by.is_some() { "ONLY " } else { "" };
+    let on = format!("INDEX {} ON ", quoted(&index.name));
+    let definition = definition.replacen(&on, &format!("{on}{only}"), 1);
     let both = |form: &dyn Fn(fn(&ShownExpression) -> &str) -> String| ShownExpression {
         plain: form(|shown| &shown.plain),
         pretty: form(|shown| &shown.pretty),
