@@ -29,3 +29,12 @@ SELECT t.* FROM shop, XMLTABLE('//item' PASSING doc COLUMNS note text NOT NULL) 
 SELECT t.* FROM shop, XMLTABLE('//item' PASSING doc COLUMNS name varchar(3) PATH 'string()') t;
 CREATE VIEW serialized AS SELECT XMLSERIALIZE(CONTENT doc AS text) FROM shop;
 SELECT pg_get_viewdef('serialized');
+-- XMLTABLE sees the variables of PL/pgSQL, by name and by number.
+CREATE FUNCTION cells(doc xml, source text, missing text) RETURNS SETOF text LANGUAGE plpgsql AS $$
+DECLARE
+  wanted text := '/a';
+BEGIN
+  RETURN QUERY SELECT c || d FROM XMLTABLE(wanted PASSING doc COLUMNS c text PATH '.', d text PATH '@z' DEFAULT missing);
+  RETURN QUERY SELECT c || missing FROM XMLTABLE('/a' PASSING ($2::xml) COLUMNS c text PATH '.');
+END $$;
+SELECT cells('<a>one</a>', '<a>two</a>', '!');

@@ -133,6 +133,11 @@ impl Mentions {
             Node::InsertStmt(insert) => more.extend(insert.cols.iter_mut().flatten()),
             Node::XmlSerialize(xml) => more.extend(&mut xml.expr),
             Node::JsonParseExpr(json) => more.extend(json.expr.iter_mut().flat_map(|it| &mut it.raw_expr)),
+            Node::RangeTableFunc(table) => {
+                more.extend(table.docexpr.iter_mut().chain(&mut table.rowexpr));
+                more.extend(table.namespaces.iter_mut().chain(&mut table.columns).flatten());
+            }
+            Node::RangeTableFuncCol(column) => more.extend(column.colexpr.iter_mut().chain(&mut column.coldefexpr)),
             Node::RangeTableSample(sample) => {
                 more.extend(sample.args.iter_mut().chain([&mut sample.relation, &mut sample.repeatable]).flatten());
             }
