@@ -80,3 +80,12 @@ create table app.t ();
 select counted();
 alter table public.t rename to former;
 select counted();
+-- A variable in the condition by which ON CONFLICT finds its index.
+create table public.once (id int primary key);
+do $$
+declare
+  step int := 1;
+begin
+  insert into public.once values (1), (1) on conflict (id) where step > 0 do nothing;
+end $$;
+select * from public.once;

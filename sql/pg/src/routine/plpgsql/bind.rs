@@ -130,7 +130,11 @@ impl Mentions {
             Node::FuncCall(call) => more.extend(call.over.as_deref_mut().into_iter().flat_map(frame_offsets)),
             Node::WindowDef(window) => more.extend(frame_offsets(window)),
             Node::ResTarget(target) => more.extend(target.indirection.iter_mut().flatten()),
-            Node::InsertStmt(insert) => more.extend(insert.cols.iter_mut().flatten()),
+            Node::InsertStmt(insert) => {
+                more.extend(insert.cols.iter_mut().flatten());
+                let infer = insert.onConflictClause.as_deref_mut().and_then(|clause| clause.infer.as_deref_mut());
+                more.extend(infer.and_then(|infer| infer.whereClause.as_mut()));
+            }
             Node::XmlSerialize(xml) => more.extend(&mut xml.expr),
             Node::JsonParseExpr(json) => more.extend(json.expr.iter_mut().flat_map(|it| &mut it.raw_expr)),
             Node::RangeTableFunc(table) => {
