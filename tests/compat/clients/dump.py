@@ -83,6 +83,8 @@ CREATE TABLE shop.shelf (path ltree PRIMARY KEY, label text, photo oid);
 CREATE INDEX shelf_path ON shop.shelf USING gist (path);
 CREATE INDEX shelf_words ON shop.shelf USING gin (to_tsvector('shop.words', label));
 INSERT INTO shop.shelf VALUES ('hall.left', 'Poésies complètes', lo_from_bytea(4711, decode(repeat('0123456789', 9000), 'hex')));
+CREATE FUNCTION shop.items(d xml) RETURNS SETOF int LANGUAGE plpgsql
+    AS $$BEGIN RETURN QUERY SELECT n FROM XMLTABLE('//i' PASSING d COLUMNS n int PATH '.'); END$$;
 COMMENT ON LARGE OBJECT 4711 IS 'a photo';
 GRANT SELECT ON LARGE OBJECT 4711 TO dump_reader;
 COMMENT ON TABLE book IS 'what is sold';
@@ -104,6 +106,7 @@ SELECT min(name), min(motto), min(code), count(*) FILTER (WHERE mail = 'ANN@X') 
 SELECT * FROM shop.entry ORDER BY word;
 SELECT (was).name, editions FROM public.a_history;
 SELECT * FROM shop.counts;
+SELECT shop.items('<r><i>1</i><i>2</i></r>');
 SELECT md5(lo_get(photo)), 'verse'::shop.kind::int FROM shop.shelf WHERE path <@ 'hall' AND to_tsvector('shop.words', label) @@ 'poes';
 SELECT tableoid::regclass, * FROM public.visit ORDER BY day;
 INSERT INTO shop.sale (kind, buyer) VALUES ('verse', 'Max') RETURNING *;
@@ -111,6 +114,20 @@ SELECT shop.count_of('verse'), nextval('shop.tickets');
 INSERT INTO public.author (name) VALUES ('next') RETURNING id;
 INSERT INTO public.book (title, author) VALUES ('next', 3) RETURNING *;
 """
+# A second database, for the servers that have pgvector.
+VECTORS = """
+CREATE EXTENSION vector;
+CREATE TABLE place (id int PRIMARY KEY, v vector(3), h halfvec(3) DEFAULT '[1,1,1]');
+INSERT INTO place SELECT n, ARRAY[n, 0.5, -1], ARRAY[1, n, 0.25] FROM generate_series(1, 50) n;
+CREATE INDEX place_v ON place USING hnsw (v vector_l2_ops) WITH (m = 8, ef_construction = 32);
+CREATE INDEX place_h ON place USING hnsw (h halfvec_cosine_ops) WHERE id > 0;
+CREATE INDEX place_cast ON place USING hnsw ((v::halfvec(3)) halfvec_ip_ops);
+"""
+VECTOR_QUESTIONS = """
+SELECT * FROM place ORDER BY v <-> '[7.2,0,0]' LIMIT 3;
+SELECT id FROM place WHERE id > 0 ORDER BY h <=> '[1,2,0.25]' LIMIT 1;
+"""
+HAS_VECTOR = "SELECT 'is available' FROM pg_available_extensions WHERE name = 'vector';"
 ROLE = "DO $$BEGIN CREATE ROLE dump_reader; EXCEPTION WHEN duplicate_object THEN NULL; END$$;"
 WHERE = ["-h", "127.0.0.1", "-U", "postgres"]
 # The only lines that may differ; they are left out before a dump is compared or restored. The server's version, a word that is new in
@@ -149,9 +166,9 @@ def new(port, database, script):
     psql(port, database, script)
 
 
-def go_round(program, first, servers):
+def go_round(program, first, servers, objects=OBJECTS, questions=QUESTIONS):
     """A database of the server at the port `first` is restored into all of `servers`."""
-    new(first, "dump_first", OBJECTS)
+    new(first, "dump_first", objects)
     wanted = dumped(program, first, "dump_first")
     answers = []
     for port in servers:
@@ -160,8 +177,8 @@ def go_round(program, first, servers):
         if again != wanted:
             lines = difflib.unified_diff(wanted.splitlines(), again.splitlines(), first, port, n=1, lineterm="")
             raise Wrong("dumps differ:\n" + "\n".join(lines))
-        answers.append(psql(port, "dump_restored", QUESTIONS))
-    if psql(first, "dump_first", QUESTIONS) != answers[0] or len(set(answers)) > 1:
+        answers.append(psql(port, "dump_restored", questions))
+    if psql(first, "dump_first", questions) != answers[0] or len(set(answers)) > 1:
         raise Wrong("restored databases answer otherwise:\n" + "\n".join(answers))
 
 
@@ -173,6 +190,9 @@ def steps(program, port, postgres):
             for server in {port, postgres}:
                 psql(server, "postgres", ROLE)
             go_round(program, first, (port, postgres))
+            with_vectors = [server for server in (port, postgres) if "is available" in psql(server, "postgres", HAS_VECTOR)]
+            if first in with_vectors:
+                go_round(program, first, with_vectors, VECTORS, VECTOR_QUESTIONS)
         except Wrong as wrong:
             problems.append(f"FAILED {name}: {wrong}")
     return len(rounds) - len(problems), len(rounds), "\n".join(problems)

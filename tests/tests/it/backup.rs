@@ -27,6 +27,13 @@ const SCHEMA: &str = "
     CREATE STATISTICS pairs ON name, mood FROM people;
     CREATE TEXT SEARCH CONFIGURATION words (COPY = english);
     SELECT lo_from_bytea(4711, 'a photo');
+    CREATE EXTENSION vector;
+    CREATE TABLE places (id int PRIMARY KEY, v vector(2), h halfvec(2));
+    INSERT INTO places SELECT n, ARRAY[n, 0], ARRAY[0, n] FROM generate_series(1, 20) n;
+    CREATE INDEX ON places USING hnsw (v vector_l2_ops);
+    CREATE INDEX ON places USING hnsw (h halfvec_l2_ops);
+    CREATE FUNCTION items(d xml) RETURNS SETOF int LANGUAGE plpgsql
+        AS $$BEGIN RETURN QUERY SELECT n FROM XMLTABLE('//i' PASSING d COLUMNS n int PATH '.'); END$$;
     CREATE USER ann;
     GRANT SELECT ON glad TO ann;
     CREATE TEMPORARY TABLE scratch AS SELECT 1 AS one";
@@ -88,6 +95,9 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
         "SELECT concat(encode(lo_get(4711), 'escape'), to_tsvector('words', 'cats'), stxname) FROM pg_statistic_ext";
     assert_eq!(rows(&new, objects).await, "a photo'cat':1pairs");
     assert_eq!(refusal(&new, "INSERT INTO people (name) VALUES ('Ada')").await, "23505");
+    assert_eq!(rows(&new, "SELECT id FROM places ORDER BY v <-> '[7.2,0]' LIMIT 1").await, "7");
+    assert_eq!(rows(&new, "SELECT id FROM places ORDER BY h <-> '[0,11.9]' LIMIT 1").await, "12");
+    assert_eq!(rows(&new, "SELECT sum(n) FROM items('<r><i>1</i><i>2</i></r>') n").await, "3");
     assert_eq!(refusal(&new, "INSERT INTO stays VALUES ('[4,6)')").await, "23P01");
     assert_eq!(rows(&new, "SELECT count(*) FROM pg_class WHERE relname = 'scratch'").await, "0");
     let shop = connect(&(to.connection() + " dbname=shop")).await.unwrap();

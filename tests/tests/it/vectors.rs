@@ -1,5 +1,5 @@
-//! Vector indexes on real processes: random writes and searches through splits, leader transfers, merges, a restart and
-//! a restore. The tests' PostgreSQL has no pgvector, so a model in memory gives the answers.
+//! Vector indexes on real processes: random writes and searches through splits, leader transfers, merges, a restart,
+//! a move and a restore. The tests' PostgreSQL has no pgvector, so a model in memory gives the answers.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -115,6 +115,19 @@ async fn transfer_leaders(target: &Node) {
     .await;
 }
 
+/// Moves a replica of each of the table's regions to the new store 4, which has never had their entries.
+async fn move_replicas(node: &Node) {
+    wait::until("the new store has a replica of each region", LIMIT, || async {
+        let listed = node.ctl(&["region", "list", "--table", "t"])?;
+        let is_moved = |region: &&serde_json::Value| region["peers"].to_string().contains("@s4\"");
+        let mut unmoved = listed.as_array().into_iter().flatten().filter(|region| !is_moved(region));
+        let Some(region) = unmoved.next().map(|region| region["id"].to_string()) else { return Ok(()) };
+        node.ctl(&["region", "move", &region, "--from", "3", "--to", "4"])?;
+        anyhow::bail!("region {region} is moving")
+    })
+    .await;
+}
+
 /// Searches until the stores have built the graphs.
 async fn await_graphs(cluster: &Cluster, model: &Model) {
     let client = cluster.nodes()[0].connect().await.unwrap();
@@ -168,6 +181,11 @@ async fn searches_follow_their_snapshots_wherever_the_index_goes() {
     cluster.wait_ready().await;
     workload.run(&cluster).await;
     await_graphs(&cluster, &workload.model).await;
+
+    let joined = cluster.join();
+    move_replicas(&cluster.nodes()[0]).await;
+    transfer_leaders(&cluster.nodes()[joined]).await;
+    workload.run(&cluster).await;
 
     let (copy, place) = (Cluster::start_ready(1).await, cluster.dir().join("backups"));
     output(cluster.nodes()[0].command("backup").arg("--to").arg(&place)).unwrap();

@@ -179,4 +179,17 @@ impl Generator {
         let (element, suffix) = (self.pick(&["e", "e.value", "value", "e.value::text"]), self.pick(&["", "_text"]));
         sql!("(SELECT jsonb_agg({}) FROM jsonb_array_elements{}({}doc) e)", element, suffix, row)
     }
+
+    /// A subquery that turns columns of `row` into XML, and reads them back with XMLTABLE.
+    pub(super) fn xml_subquery(&self, row: &str) -> Tree {
+        let (column, default) = (self.pick(&["e.k", "e.v", "e.o"]), self.pick(&["", " DEFAULT '7'"]));
+        sql!(
+            "(SELECT max({}) FROM XMLTABLE('/r' PASSING (xmlelement(NAME r, xmlattributes({}n AS k), xmlforest({}s AS v))) \
+             COLUMNS o FOR ORDINALITY, k int PATH '@k'{}, v text) e)",
+            column,
+            row,
+            row,
+            default,
+        )
+    }
 }

@@ -59,6 +59,7 @@ impl Generator {
                 2 => sql!("{} AS i", self.integer("x.")),
                 1 => sql!("{} AS t", self.text("x.")),
                 1 => sql!("{} AS q", self.scalar_subquery("x.")),
+                1 => sql!("{} AS e", self.xml_subquery("x.")),
                 3 if self.has(Feature::TimeZones) => "x.at::text AS local".into(),
                 3 if self.has(Feature::Json) => self.json_subquery("x."),
                 1 if self.has(Feature::Domains) && self.has(Feature::PureFunctions) => "(make_pair(x.n)).b".into(),
