@@ -34,7 +34,7 @@ impl Conversion<'_> {
 pub(super) type Conversions<'a> = Vec<Option<Conversion<'a>>>;
 
 /// The user-defined casts, with the environment in which functions and operators are looked up.
-pub(super) struct Chooser<'a> {
+pub(super) struct CastResolver<'a> {
     pub casts: &'a [Cast],
     pub env: &'a dyn Env,
 }
@@ -91,7 +91,7 @@ fn ambiguous(call: &Call, arguments: &[u32], is_operator: bool) -> Error {
         .with_position(usize::try_from(call.location).ok())
 }
 
-impl<'a> Chooser<'a> {
+impl<'a> CastResolver<'a> {
     fn allowed(&self, context: Context) -> impl Iterator<Item = &'a Cast> + use<'a> {
         self.casts.iter().filter(move |cast| context_of(cast) <= context)
     }

@@ -14,7 +14,7 @@ use rupg_sql::nodes::{A_Const, FuncCall, Node, TypeCast, TypeName};
 use rupg_types::{Value, oid};
 
 use super::{
-    choice::Chooser,
+    choice::CastResolver,
     sites::{Rule, Site, each_site, parts},
 };
 use crate::{
@@ -47,12 +47,12 @@ pub(super) type OperandTypes = BTreeMap<usize, u32>;
 pub(super) type KnownTypes = Vec<Option<u32>>;
 
 /// An environment that records the types of the probes.
-struct Recorder<'a> {
+struct ProbeEnvironment<'a> {
     env: &'a dyn Env,
     types: RefCell<OperandTypes>,
 }
 
-impl Env for Recorder<'_> {
+impl Env for ProbeEnvironment<'_> {
     fn search_path(&self) -> Vec<u32> {
         self.env.search_path()
     }
@@ -149,7 +149,7 @@ impl Subject<'_> {
     pub(super) fn each_candidate(
         &self,
         tree: &mut Node,
-        (chooser, types): (&Chooser<'_>, &OperandTypes),
+        (chooser, types): (&CastResolver<'_>, &OperandTypes),
         visit: &mut dyn FnMut(Site<'_>, usize, KnownTypes),
     ) {
         let mut next = 0;
@@ -170,7 +170,7 @@ impl Subject<'_> {
     fn with_probes(
         &self,
         tree: &Node,
-        chooser: &Chooser<'_>,
+        chooser: &CastResolver<'_>,
         types: &OperandTypes,
     ) -> (Node, Vec<(usize, Option<u32>)>) {
         let (mut tree, mut probes) = (tree.clone(), Vec::new());
@@ -193,7 +193,7 @@ impl Subject<'_> {
 
     /// Returns the types of the operands in `tree` to which a cast may apply. Those behind a mistake in the statement
     /// are missing. Fails with 54001 if that takes too many analyses.
-    pub(super) fn operand_types(&self, tree: &Node, chooser: &Chooser<'_>) -> Result<OperandTypes> {
+    pub(super) fn operand_types(&self, tree: &Node, chooser: &CastResolver<'_>) -> Result<OperandTypes> {
         register();
         let (mut types, mut analysed) = (OperandTypes::new(), Vec::new());
         for _ in 0..MAX_ANALYSES {
@@ -202,7 +202,7 @@ impl Subject<'_> {
                 return Ok(types);
             }
             in_lists::spell_out(&mut variant);
-            let recorder = Recorder { env: chooser.env, types: RefCell::default() };
+            let recorder = ProbeEnvironment { env: chooser.env, types: RefCell::default() };
             while let Some(place) =
                 (self.analyse)(variant.clone(), &recorder).err().as_ref().and_then(json_subscripts::refused)
                 && json_subscripts::spell_out(&mut variant, place)

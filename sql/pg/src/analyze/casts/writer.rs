@@ -8,7 +8,7 @@ use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::Node;
 
 use super::{
-    choice::{Chooser, Conversion},
+    choice::{CastResolver, Conversion},
     has_string_side,
     probe::Subject,
     sites::{InsertSource, Placement, Rule, outer_query, parts},
@@ -31,9 +31,9 @@ use crate::{
 
 /// Texts to insert before and after byte ranges of a statement. Of two equal ranges, the earlier is the inner one.
 #[derive(Default)]
-struct Brackets(Vec<((usize, usize), (String, String))>);
+struct RangeInsertions(Vec<((usize, usize), (String, String))>);
 
-impl Brackets {
+impl RangeInsertions {
     fn edits(self) -> Edits {
         let (mut insertions, mut edits) = (BTreeMap::<usize, String>::new(), Edits::default());
         // The parse tree repeats the source of `SET (a, b) = …`.
@@ -125,7 +125,7 @@ impl AnalyzerCatalog {
     /// Returns the edits that write out the casts of `text`, whose parse tree is `tree`. If the flag is true, the edits
     /// only prepare the text, and the casts must be sought again.
     fn cast_edits(&self, text: &str, mut tree: Node, subject: &Subject<'_>, env: &dyn Env) -> Result<(Edits, bool)> {
-        let chooser = Chooser { casts: &self.casts, env };
+        let chooser = CastResolver { casts: &self.casts, env };
         let types = subject.operand_types(&tree, &chooser)?;
         if types.is_empty() {
             return Ok((Edits::default(), false));
@@ -147,7 +147,7 @@ impl AnalyzerCatalog {
         });
         outcome?;
         let (source, tokens) = (Source::new(text)?, Tokens::new(text));
-        let (mut casts, mut queries) = (Brackets::default(), Brackets::default());
+        let (mut casts, mut queries) = (RangeInsertions::default(), RangeInsertions::default());
         for (operand, conversion, placement) in converted {
             let unplaced = || misplaced("of this form of expression");
             match placement {
