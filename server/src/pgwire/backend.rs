@@ -21,14 +21,23 @@ pub struct Backend<'a>(pub &'a mut BytesMut, pub session::Encoding);
 
 impl Backend<'_> {
     /// Appends a message. A message longer than clients accept for its type (30,000 bytes for most) is omitted, because
-    /// libpq would close the connection.
+    /// libpq would close the connection. One with a character that the client's encoding lacks is replaced with
+    /// a report of 22P05: an error for an error, and otherwise a warning.
     pub fn message(&mut self, message: impl Message) {
         let at = self.0.len();
         // Encoding fails if the message is too long. Remove the type byte, which `pgwire` has already written by then.
         if message.encode(self.0).is_err() {
             self.0.truncate(at);
         }
-        super::recode::to_client(self.0, at, self.1);
+        if let Err(error) = super::recode::to_client(self.0, at, self.1) {
+            let severity = match &self.0[at..] {
+                [b'E', _, _, _, _, fields @ ..] if fields.starts_with(b"SFATAL") => Severity::Fatal,
+                [b'E', ..] => Severity::Error,
+                _ => Severity::Warning,
+            };
+            self.0.truncate(at);
+            self.report(&error.with_severity(severity));
+        }
     }
     /// Appends ParameterStatus, the value of a setting that drivers track.
     pub fn parameter_status(&mut self, name: &str, value: &str) {

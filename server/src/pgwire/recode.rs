@@ -14,7 +14,7 @@ const COLUMN_BYTES: usize = 18;
 
 /// Where a message's body has strings: after `before` bytes come at most `count` strings, each followed by `after`
 /// bytes.
-struct Strings {
+struct StringLayout {
     before: usize,
     count: usize,
     after: usize,
@@ -23,7 +23,7 @@ struct Strings {
 /// Returns `message` with each string converted. A malformed rest stays as it is.
 fn converted(
     message: &[u8],
-    Strings { before, count, after }: Strings,
+    StringLayout { before, count, after }: StringLayout,
     convert: impl Fn(&[u8]) -> Result<Cow<'_, [u8]>, SqlError>,
 ) -> Result<BytesMut, SqlError> {
     let (mut rest, mut out) = (message, BytesMut::with_capacity(message.len()));
@@ -52,24 +52,24 @@ pub fn from_client(message: BytesMut, encoding: Encoding) -> Result<BytesMut, Sq
         b'D' | b'C' => (1, 1),
         _ => return Ok(message),
     };
-    converted(&message, Strings { before, count, after: 0 }, |text| Ok(encoding.decode(text)?))
+    converted(&message, StringLayout { before, count, after: 0 }, |text| Ok(encoding.decode(text)?))
 }
 
-/// Converts the strings of the server's message that `out` has from `start` on. A character that the encoding lacks
-/// becomes `?`, so that an error can always be reported.
-pub fn to_client(out: &mut BytesMut, start: usize, encoding: Encoding) {
+/// Converts the strings of the server's message that `out` has from `start` on. Fails with 22P05 for a character
+/// that the encoding lacks, and leaves the message as it is.
+pub fn to_client(out: &mut BytesMut, start: usize, encoding: Encoding) -> Result<(), SqlError> {
     let (before, after) = match out.get(start) {
-        _ if !encoding.converts() => return,
+        _ if !encoding.converts() => return Ok(()),
         Some(b'E' | b'N' | b'S') => (0, 0),
         Some(b'A') => (4, 0),
         Some(b'T') => (2, COLUMN_BYTES),
-        _ => return,
+        _ => return Ok(()),
     };
-    let strings = Strings { before, count: usize::MAX, after };
-    if let Ok(message) = converted(&out[start..], strings, |text| Ok(encoding.encode_lossy(text))) {
-        out.truncate(start);
-        out.put_slice(&message);
-    }
+    let strings = StringLayout { before, count: usize::MAX, after };
+    let message = converted(&out[start..], strings, |text| Ok(encoding.encode(text)?))?;
+    out.truncate(start);
+    out.put_slice(&message);
+    Ok(())
 }
 
 #[cfg(test)]
@@ -84,8 +84,9 @@ mod tests {
     fn only_the_strings_of_a_message_are_converted() {
         let parse = BytesMut::from(&b"P\0\0\0\x0e\xe9\0\xe9\0\0\x01\0\0\0\xe9"[..]);
         assert_eq!(&from_client(parse, latin1()).unwrap()[..], b"P\0\0\0\x10\xc3\xa9\0\xc3\xa9\0\0\x01\0\0\0\xe9");
-        let mut notification = BytesMut::from(&b"A\0\0\0\x0f\0\0\xc3\xa9\xc3\xa9\0\xe2\x82\xac\0"[..]);
-        to_client(&mut notification, 0, latin1());
-        assert_eq!(&notification[..], b"A\0\0\0\x0c\0\0\xc3\xa9\xe9\0?\0");
+        let mut notification = BytesMut::from(&b"A\0\0\0\x0d\0\0\xc3\xa9\xc3\xa9\0a\0"[..]);
+        to_client(&mut notification, 0, latin1()).unwrap();
+        assert_eq!(&notification[..], b"A\0\0\0\x0c\0\0\xc3\xa9\xe9\0a\0");
+        assert!(to_client(&mut BytesMut::from("N\0\0\0\x0aM€\0\0"), 0, latin1()).is_err());
     }
 }

@@ -7,7 +7,7 @@ use std::{
 
 use pg::{AnalyzerCatalog, ObjectKind, types::TypeSet};
 
-pub use crate::types::cache::{end_transaction, in_same_session, in_session, is_domain, row};
+pub use crate::types::cache::{add_uncommitted_label, end_transaction, in_same_session, in_session, is_domain, row};
 use crate::{
     CatalogSnapshot, Table,
     object::Object,
@@ -88,7 +88,7 @@ impl Version {
     /// Builds the user-defined types of `catalog`. Reuses the entries of `earlier` for unchanged types, because each
     /// new `TypeRow` is leaked to get a `'static` lifetime.
     fn new(catalog: &CatalogSnapshot, tables: &BTreeSet<u32>, earlier: Option<&Version>) -> Self {
-        let (mut names, mut made) = (AnalyzerCatalog::new(), Made::default());
+        let (mut names, mut made) = (AnalyzerCatalog::new(), LoadedObjects::default());
         for schema in catalog.of_kind(ObjectKind::Schema).filter(|object| !object.is_gone()) {
             if let Err(error) = names.add_object(schema.id, &schema.statements, &schema.path) {
                 tracing::error!(name = schema.name, %error, "a schema cannot be made of what was kept of it");
@@ -147,12 +147,12 @@ impl Entry {
 
 /// The objects and tables that have been added to an analyser catalog, by id.
 #[derive(Default)]
-struct Made {
+struct LoadedObjects {
     objects: BTreeMap<u32, Object>,
     tables: BTreeMap<u32, RowType>,
 }
 
-fn make_row_type(table: &Table, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, made: &mut Made) {
+fn make_row_type(table: &Table, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, made: &mut LoadedObjects) {
     if made.tables.insert(table.id, RowType::of(table)).is_some() {
         return;
     }
@@ -165,7 +165,7 @@ fn make_row_type(table: &Table, catalog: &CatalogSnapshot, names: &mut AnalyzerC
     }
 }
 
-fn make(id: u32, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, made: &mut Made) {
+fn make(id: u32, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, made: &mut LoadedObjects) {
     if let Some(table) = catalog.by_id(id) {
         return make_row_type(table, catalog, names, made);
     }

@@ -87,6 +87,8 @@ pub(crate) trait Functions {
     ) -> Result<Option<Box<dyn ValueStream>>>;
     /// Runs the SQL query `text` on behalf of a built-in function. Returns the column types and the rows.
     fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)>;
+    /// Runs the function with this name, which is `table_to_xml` or one of its kin.
+    fn map_to_xml(&self, runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Result<Value>;
 }
 
 /// The remaining values of a set-returning call (PostgreSQL's value-per-call mode).
@@ -385,7 +387,8 @@ impl rupg_func::Session for Runtime<'_> {
     fn call_function(&self, function: u32, types: &[u32], gives: u32, arguments: &[Value]) -> Result<Vec<Value>> {
         if overrides::is_own(function) {
             let call = rupg_func::Call { session: self, args: types, ret: gives, variadic: false, want: None };
-            let around = CallEnvironment { env: self, names: self.names(), host: self.host };
+            let map_to_xml = |name: &str| self.functions.ok_or_else(no_functions)?.map_to_xml(self, name, arguments);
+            let around = CallEnvironment { env: self, names: self.names(), host: self.host, map_to_xml: &map_to_xml };
             return thread_types::restoring(|| overrides::call(&call, function, arguments, &around));
         }
         self.functions.ok_or_else(no_functions)?.values(self, function, (types, gives), arguments)
@@ -430,7 +433,8 @@ impl rupg_analyze::Env for Runtime<'_> {
     }
     fn input(&self, oid: u32, text: &str, type_mod: i32) -> Result<Value> {
         self.has_read_time.set(self.has_read_time.get() || may_contain_time(oid));
-        let value = crate::extensions::base_type::forms::input(oid, &pg15::input_text(oid, text)?, type_mod, self)?;
+        let value = crate::extensions::base_type::forms::input(oid, &pg15::input_text(oid, text)?, type_mod, self)
+            .map_err(|error| pg15::with_missing_schema(error, (oid, text), self))?;
         // Check a literal against domain constraints only in a user's statement. A stored definition, which has no
         // `authority`, must stay readable even if a constraint was added to the domain later.
         if self.facts.user.authority.is_some() {

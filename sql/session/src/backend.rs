@@ -59,6 +59,8 @@ const STORE_MASK: u64 = (1 << (31 - NUMBER_BITS)) - 1;
 pub(crate) struct Backends {
     next: AtomicU32,
     all: Mutex<BTreeMap<u32, Arc<Backend>>>,
+    /// The ids of this node's latest ended transactions that had one, each with whether it committed. Oldest first.
+    pub(crate) outcomes: Mutex<std::collections::VecDeque<(u64, bool)>>,
 }
 
 /// The shared state of a session, accessible to other sessions and to the functions that its statements call.
@@ -124,6 +126,10 @@ struct TransactionActivity {
     blockers: Vec<u64>,
     /// The transaction id that SQL functions such as `pg_current_xact_id()` show; 0 until one is assigned.
     xid: u64,
+    /// The start time of the statement that has assigned `xid`, in microseconds since 1970.
+    xid_statement_us: u64,
+    /// The commit has begun, so an error no longer proves that the transaction is aborted.
+    is_committing: bool,
     /// The start time of the statement in which the transaction first read or locked, in microseconds since 1970.
     first_statement_us: u64,
     /// The first result of `pg_current_snapshot()`, cached under REPEATABLE READ and SERIALIZABLE.
@@ -356,6 +362,8 @@ impl Backend {
             read_only,
             blockers: Vec::new(),
             xid: 0,
+            xid_statement_us: 0,
+            is_committing: false,
             first_statement_us,
             xid_snapshot: None,
         });
@@ -373,9 +381,22 @@ impl Backend {
         }
     }
 
-    /// Records the end of the transaction.
-    pub(crate) fn ends(&self) {
-        self.activity.lock().transaction = None;
+    /// Records that the commit of the open transaction has begun.
+    pub(crate) fn begins_commit(&self) {
+        self.activity.lock().transaction.iter_mut().for_each(|open| open.is_committing = true);
+    }
+
+    /// Records the end of the transaction. Returns its id, if it has one and its outcome is certain.
+    pub(crate) fn ends(&self, committed: bool) -> Option<u64> {
+        let ended = self.activity.lock().transaction.take()?;
+        (ended.xid != 0 && (committed || !ended.is_committing)).then_some(ended.xid)
+    }
+
+    /// The id of the open transaction, if the running statement has assigned it.
+    pub(crate) fn new_xid(&self) -> Option<u64> {
+        let activity = self.activity.lock();
+        let open = activity.transaction.as_ref()?;
+        (open.xid != 0 && open.xid_statement_us == activity.query_started_us).then_some(open.xid)
     }
 
     /// The id of the open transaction; 0 if it has none.
@@ -385,7 +406,9 @@ impl Backend {
 
     /// Records the open transaction's id, so that `pg_current_snapshot()` in other sessions lists it as running.
     pub(crate) fn set_xid(&self, xid: u64) {
-        self.activity.lock().transaction.iter_mut().for_each(|open| open.xid = xid);
+        let mut activity = self.activity.lock();
+        let started_us = activity.query_started_us;
+        activity.transaction.iter_mut().for_each(|open| (open.xid, open.xid_statement_us) = (xid, started_us));
     }
 
     /// Returns the result of `pg_current_snapshot()` that the open transaction has cached. If there is none, the

@@ -9,12 +9,12 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_enum");
     let types = snapshot.of_kind(ObjectKind::Type);
     for (of, labels) in types.filter_map(|object| pg::types::labels(object.id)) {
-        for (at, (label_oid, label)) in labels.into_iter().enumerate() {
+        for label in labels {
             rows.push(&[
-                ("oid", oid(label_oid)),
+                ("oid", oid(label.oid)),
                 ("enumtypid", oid(of)),
-                ("enumsortorder", Datum::Float4(at as f32 + 1.0)),
-                ("enumlabel", text(label)),
+                ("enumsortorder", Datum::Float4(label.sort_order)),
+                ("enumlabel", text(label.label)),
             ]);
         }
     }

@@ -48,6 +48,8 @@ pub(crate) struct DatabaseTypes {
 pub(crate) struct SessionTypes {
     pub database: Arc<DatabaseTypes>,
     pub uncommitted: ArcSwapOption<Version>,
+    /// The oids of the labels that the open transaction has added to enum types.
+    new_labels: RwLock<Vec<u32>>,
 }
 
 pub(crate) static DATABASES: RwLock<BTreeMap<u32, Arc<DatabaseTypes>>> = RwLock::new(BTreeMap::new());
@@ -64,8 +66,16 @@ pub(crate) fn of_database(id: u32) -> Arc<DatabaseTypes> {
 
 /// Runs the future `session` so that it sees the user-defined types of `database`, through a task-local variable.
 pub fn in_session<F: Future>(database: u32, session: F) -> impl Future<Output = F::Output> {
-    SESSION
-        .scope(Arc::new(SessionTypes { database: of_database(database), uncommitted: ArcSwapOption::empty() }), session)
+    let (uncommitted, new_labels) = (ArcSwapOption::empty(), RwLock::default());
+    SESSION.scope(Arc::new(SessionTypes { database: of_database(database), uncommitted, new_labels }), session)
+}
+
+/// Records that the current session has added the enum label with this oid. It cannot be used until the commit.
+pub fn add_uncommitted_label(label: u32) {
+    pg::types::set_uncommitted_label_test(|label| {
+        SESSION.try_with(|session| session.new_labels.read().contains(&label)).unwrap_or(false)
+    });
+    _ = SESSION.try_with(|session| session.new_labels.write().push(label));
 }
 
 /// Wraps `work` so that it sees the current session's types on any thread.
@@ -80,6 +90,7 @@ pub fn in_same_session(work: impl FnOnce()) -> impl FnOnce() {
 /// Discards the current session's uncommitted types, so that it sees the committed ones again.
 pub fn end_transaction() {
     _ = SESSION.try_with(|session| {
+        session.new_labels.write().clear();
         if session.uncommitted.load().is_some() {
             session.uncommitted.store(None);
         }

@@ -61,6 +61,7 @@ pub fn parse(text: &Text, column_type: ColumnType, settings: &FormatSettings) ->
 pub fn receive(bytes: &Bytes, column_type: ColumnType, facts: &pg::SessionSnapshot) -> SqlResult<Datum> {
     let ColumnType { pg_type, type_mod } = column_type;
     let value = pg::io::receive(pg_type.oid(), type_mod, bytes, facts)?;
+    pg::io::check_received(pg_type.oid(), &value)?;
     pg::io::check_domain(pg_type.oid(), &value, facts)?;
     Ok(Datum::Other(pg::io::send(pg_type.oid(), &value)?.into()))
 }
@@ -71,8 +72,8 @@ pub fn format(bytes: &Bytes, pg_type: PgType, settings: &FormatSettings, out: &m
         return out.push_str(text);
     }
     let facts = facts(settings);
-    let shown = pg::io::receive(pg_type.oid(), super::NO_TYPE_MOD, bytes, &facts)
-        .and_then(|value| pg::io::output(pg_type.oid(), &value, &facts));
+    let shown =
+        values::opaque_value(bytes, pg_type).and_then(|value| Ok(pg::io::output(pg_type.oid(), &value, &facts)?));
     match shown {
         Ok(text) => out.push_str(&text.unwrap_or_default()),
         Err(_) => out.push_str(&String::from_utf8_lossy(bytes)),

@@ -1,9 +1,10 @@
 //! Sums, averages and variances (manual, tables 9.58 and 9.59).
 
+use bigdecimal::{BigDecimal, Signed, num_bigint::BigInt};
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Numeric, NumericSign, Value};
 
-use crate::eval::decimal::Decimal;
+use crate::{compat::pg15, eval::decimal::Decimal};
 
 /// A sum of integers or numerics. Its scale is the greatest scale of its inputs.
 #[derive(Clone, Default)]
@@ -91,22 +92,81 @@ impl Statistic {
 pub(super) struct ExactVariance {
     values: ExactSum,
     squares: ExactSum,
+    /// The sums for the inputs whose squares do not fit into a `numeric`.
+    wide: Option<Box<WideSums>>,
+}
+
+/// The greatest scale of a `numeric`.
+const MAX_SCALE: u16 = 16_383;
+/// The greatest weight (base-10,000 digits before the point) at which any sum of squares fits into a `numeric`.
+const MAX_SQUARED_WEIGHT: i16 = 16_000;
+
+/// The sum of some inputs and that of their squares, without the limits of `numeric`.
+#[derive(Clone, Default)]
+struct WideSums {
+    count: i64,
+    /// The greatest scale of the inputs.
+    scale: u16,
+    values: BigDecimal,
+    squares: BigDecimal,
+}
+
+fn widen(number: &Numeric) -> Result<BigDecimal> {
+    pg15::shown(number).parse().map_err(|_| super::wrong_input())
+}
+
+impl WideSums {
+    /// Computes a statistic of `count` inputs: these, and others with this sum and this sum of squares.
+    fn result(&self, count: i64, (sum, squares): (&Numeric, &Numeric), statistic: Statistic) -> Result<Numeric> {
+        let total = &self.values + widen(sum)?;
+        let numerator = (&self.squares + widen(squares)?) * BigDecimal::from(count) - &total * &total;
+        if !numerator.is_positive() {
+            return Ok(Numeric::from_integer(0));
+        }
+        // A quotient has at most 1,000 decimal places, so the digits that are cut off cannot change its rounding.
+        let scale = (2 * self.scale.max(sum.dscale())).min(MAX_SCALE);
+        let (digits, _) = numerator.with_scale(scale.into()).into_bigint_and_exponent();
+        let denominator = i128::from(count) * i128::from(count - i64::from(statistic.is_sample));
+        let variance = pg15::decimal(&digits, false, scale.into())?.div(&Numeric::from_integer(denominator))?;
+        if !statistic.is_deviation {
+            return Ok(variance);
+        }
+        // The root has the scale of the variance. Twice the root, cut off, tells how to round it.
+        let scale = variance.dscale();
+        let (digits, _) = widen(&variance)?.with_scale(2 * i64::from(scale)).into_bigint_and_exponent();
+        let doubled = (digits * BigInt::from(4)).sqrt();
+        pg15::decimal(&((doubled + BigInt::from(1)) / BigInt::from(2)), false, scale.into())
+    }
 }
 
 impl ExactVariance {
     pub fn add(&mut self, value: &Value) -> Result<()> {
+        if let Value::Numeric(number) = value
+            && (number.dscale() > MAX_SCALE / 2 || number.weight() > MAX_SQUARED_WEIGHT)
+        {
+            let (wide, input) = (self.wide.get_or_insert_default(), widen(number)?);
+            (wide.count, wide.scale) = (wide.count + 1, wide.scale.max(number.dscale()));
+            wide.squares += &input * &input;
+            wide.values += input;
+            return Ok(());
+        }
         self.values.add(value)?;
         self.squares.add(&square(value)?)
     }
 
     pub fn remove(&mut self, value: &Value) -> Result<bool> {
-        Ok(self.values.remove(value) && self.squares.remove(&square(value)?))
+        Ok(self.wide.is_none() && self.values.remove(value) && self.squares.remove(&square(value)?))
     }
 
-    pub fn result(&self, Statistic { is_sample, is_deviation }: Statistic) -> Result<Value> {
-        let (count, squares) = (self.values.count, self.squares.total()?);
+    pub fn result(&self, statistic: Statistic) -> Result<Value> {
+        let Statistic { is_sample, is_deviation } = statistic;
+        let count = self.values.count + self.wide.as_ref().map_or(0, |wide| wide.count);
+        let squares = self.squares.total()?;
         Ok(match squares.sign() {
             _ if count <= i64::from(is_sample) => Value::Null,
+            NumericSign::Positive if let Some(wide) = &self.wide => {
+                Value::Numeric(wide.result(count, (&self.values.total()?, &squares), statistic)?)
+            }
             NumericSign::Positive => {
                 Value::Numeric(Numeric::moment(count, &self.values.total()?, &squares, is_sample, is_deviation)?)
             }

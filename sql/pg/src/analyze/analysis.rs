@@ -137,6 +137,7 @@ fn drop_void_arguments(statement: &mut Node, declared: &[u32]) {
 /// two can differ if the statement has several mistakes, because rupg checks in a different order.
 fn first_error(statement: &Node, error: Error, analyse: impl Fn(&Node) -> Result<Query>) -> Error {
     let fails = |node: &Node| analyse(node).err();
+    let error = json_subscripts::slice_error(statement, &error).unwrap_or(error);
     let error = in_lists::error_of_item(statement, &error, fails).map_or(error, pg15::worded);
     let error = pg15::later_cast_before(statement, fails).unwrap_or(error);
     let is_before = |nested: &Error| error.position().is_some_and(|place| nested.position() < Some(place));
@@ -308,6 +309,7 @@ impl Statement {
         if let Some(error) = pg15::later_cast(&query).or_else(|| typed_too_late(&query)) {
             return Err(error);
         }
+        json_subscripts::type_error(&query).map_or(Ok(()), Err)?;
         Self::settled_on(query, names, &runtime, Some(declared), authorship)
     }
 

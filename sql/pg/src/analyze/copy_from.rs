@@ -24,6 +24,16 @@ impl CallScope {
     }
 }
 
+impl crate::AnalyzerCatalog {
+    /// Returns whether the view with this object id has an INSTEAD OF INSERT trigger.
+    pub fn has_instead_of_insert(&self, id: u32) -> bool {
+        /// The bits of `pg_trigger.tgtype` for INSTEAD OF and for INSERT.
+        const BITS: i16 = 1 << 6 | 1 << 2;
+        let view = crate::oids::oid_of_relation(id);
+        self.catalog().triggers().any(|trigger| trigger.relation == view && trigger.kind & BITS == BITS)
+    }
+}
+
 impl Statement {
     /// Builds the INSERT that implements COPY FROM, by replacing the subquery of this statement with the copied rows.
     /// The statement must have the form `INSERT … SELECT * FROM (SELECT $1, $2, …) alias`.

@@ -531,6 +531,13 @@ impl AnalyzerCatalog {
         seen(self.catalog(), id)
     }
 
+    /// Returns the schema of the multirange type that belongs to the range type `id`.
+    pub fn multirange_schema(&self, id: u32) -> Option<&str> {
+        let row = self.catalog().types().find(|row| object_of(row.oid) == Some(id) && is_multirange(row))?;
+        let own = self.catalog().schema(row.namespace).map(|schema| schema.name.as_str());
+        own.or((row.namespace == oids::PUBLIC).then_some("public"))
+    }
+
     /// Adds the objects whose definitions are generated to the result of [`entries`].
     fn with_generated(&self, mut found: BTreeMap<(bool, u32), Vec<Entry>>) -> BTreeMap<(bool, u32), Vec<Entry>> {
         for (id, text) in self.generated_rows().into_iter().filter_map(|(oid, text)| Some((object_of(oid)?, text))) {

@@ -25,7 +25,10 @@ use crate::{
     oids::object_of,
 };
 
+pub use rupg_catalog::EnumLabel;
 pub use rupg_pgcatalog::builtin::TypeRow;
+
+pub use crate::parse::input_values::set_uncommitted_label_test;
 
 /// The user-defined types in one version of one database's catalog.
 pub struct TypeSet {
@@ -195,16 +198,11 @@ fn all_learned(set: Option<&TypeSet>) -> TypeList {
     })
 }
 
-/// Returns the oid of the enum type with this object id, and its labels in order, each with its oid.
-pub fn labels(id: u32) -> Option<(u32, Vec<(u32, String)>)> {
-    let of_enum = |known: &SessionType| match known {
-        SessionType::Enum(made) if object_of(made.oid) == Some(id) => Some((made.oid, made.labels.clone())),
-        _ => None,
-    };
-    session_set().and_then(|set| set.types.iter().find_map(of_enum)).or_else(|| {
-        let registry = REGISTRY.read().unwrap_or_else(PoisonError::into_inner);
-        registry.types.iter().find_map(|(_, known)| of_enum(known))
-    })
+/// Returns the oid of the enum type with this object id, and its labels in order.
+pub fn labels(id: u32) -> Option<(u32, Vec<EnumLabel>)> {
+    let set = find_set(|set| set.oids.range(oids::of_object(id)).next().is_some())?;
+    let of_enum = |oid: &u32| Some((*oid, set.names.catalog().type_by_oid(*oid)?.labels.clone()?));
+    set.oids.range(oids::of_object(id)).find_map(of_enum)
 }
 
 /// All base types, ranges, multiranges, pseudo-types and their arrays that PostgreSQL 15 has.

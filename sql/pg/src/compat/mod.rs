@@ -10,6 +10,7 @@ pub(crate) mod computed_fields;
 pub(crate) mod conflict_defaults;
 pub(crate) mod function_alias;
 pub(crate) mod group_keys;
+pub(crate) mod kernels;
 pub(crate) mod lenient_definitions;
 pub(crate) mod lsn_output;
 pub(crate) mod merge_target;

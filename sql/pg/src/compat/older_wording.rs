@@ -9,6 +9,8 @@ const MESSAGES: [(&str, &str); 2] = [
 ];
 const NO_DOUBLE: &str =
     "string argument of jsonpath item method .double() is not a valid representation of a double precision number";
+const DOUBLE_OUT_OF_RANGE: &str =
+    "numeric argument of jsonpath item method .double() is out of range for type double precision";
 
 /// Parts of hints, each with its form in PostgreSQL 15.
 const HINTS: [(&str, &str); 2] = [("\"DateStyle\"", "\"datestyle\""), ("\"bytes\", \"B\", ", "\"bytes\", ")];
@@ -31,6 +33,14 @@ pub(super) fn of(error: &Error) -> Option<Error> {
     };
     if let Some(message) = replaced(error.message(), &MESSAGES) {
         return Some(Error::new(error.state(), message).with_position(error.position()));
+    }
+    let not_double = "\" of jsonpath item method .double() is invalid for type double precision";
+    if let Some(argument) = error.message().strip_suffix(not_double) {
+        let is_number = argument.trim_start_matches("argument \"").bytes().all(|byte| b"-.0123456789".contains(&byte));
+        return Some(Error::new(error.state(), if is_number { DOUBLE_OUT_OF_RANGE } else { NO_DOUBLE }));
+    }
+    if error.message() == "WHERE clause not allowed with COPY TO" {
+        return Some(Error::new(error.state(), error.message()).with_position(error.position()));
     }
     if let Some(hint) = error.hint().and_then(|hint| replaced(hint, &HINTS)) {
         return Some(error.clone().with_hint(hint));

@@ -12,7 +12,7 @@ use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::Node;
 use rupg_types::{Numeric, NumericSign, Value, numeric_in, numeric_out};
 
-use crate::parse::{number_syntax, walk::each_node};
+use crate::parse::{input_values, number_syntax, parsed::not_yet, walk::each_node};
 
 /// The oids of the types that PostgreSQL 15 lacks, ascending.
 const LATER_TYPES: [u32; 4] = [6437, 6442, 6490, 6491];
@@ -62,12 +62,15 @@ pub(crate) fn raised(error: Error, functions: &[u32]) -> Error {
 }
 
 /// Rewords an error to match PostgreSQL 15. For example, later versions put into DETAIL what version 15 puts into HINT.
-pub(crate) fn worded(error: Error) -> Error {
+pub fn worded(error: Error) -> Error {
     if let Some(refusal) = crate::extensions::base_type::catalog::refusal(&error) {
         return refusal;
     }
     if let Some(older) = super::older_wording::of(&error) {
         return older;
+    }
+    if error.message() == "failed to coerce array element type as expected" {
+        return not_yet("such a cast of an array whose elements are domains over arrays");
     }
     if error.message() == "cannot create extended statistics on a single non-virtual column" {
         return Error::new(SqlState::INVALID_OBJECT_DEFINITION, "extended statistics require at least 2 columns");
@@ -150,12 +153,20 @@ pub fn undefined(oid: u32) -> Error {
 }
 
 /// Returns the error 42846 if the query casts between `bytea` and an integer type. PostgreSQL 15 has no such casts.
+/// Returns 42804 for a cast of an empty or nested ARRAY to `oidvector` or `int2vector`.
 pub(crate) fn later_cast(query: &Query) -> Option<Error> {
     let is_later = |expr: &Expr, _| match &expr.kind {
         ExprKind::Func(call) if later_function(call.oid) && matches!(call.form, FuncForm::ExplicitCast) => {
             let [from, to] = [call.args.first()?.ty, expr.ty].map(rupg_types::format_type);
             let message = format!("cannot cast type {from} to {to}");
             Some(Error::new(SqlState::CANNOT_COERCE, message).with_position(expr.location))
+        }
+        ExprKind::Array { elements, multidims, .. }
+            if matches!(expr.ty, rupg_types::oid::OIDVECTOR | rupg_types::oid::INT2VECTOR)
+                && (elements.is_empty() || *multidims) =>
+        {
+            let message = format!("array is not a valid {}", rupg_types::format_type(expr.ty));
+            Some(Error::new(SqlState::DATATYPE_MISMATCH, message))
         }
         _ => None,
     };
@@ -212,14 +223,40 @@ pub(crate) fn input_text(oid: u32, text: &str) -> Result<Cow<'_, str>> {
     {
         return Ok(number.to_string().into());
     }
-    Ok(text.into())
+    Ok(match oid {
+        rupg_types::oid::XID | rupg_types::oid::CID => (input_values::leading_integer(text) as u32).to_string().into(),
+        rupg_types::oid::XID8 => input_values::leading_integer(text).to_string().into(),
+        _ => text.into(),
+    })
+}
+
+/// Calls the input function of the type `oid`, with the syntax of PostgreSQL 15.
+pub(crate) fn input(oid: u32, text: &str, session: &dyn rupg_func::Session) -> Result<Value> {
+    input_values::checked(oid, text, rupg_func::input(oid, &input_text(oid, text)?, -1, session)?)
+}
+
+/// Changes the error for an unknown name of `regclass` or its kin to 3F000 if its schema is unknown too.
+pub(crate) fn with_missing_schema(error: Error, (of, text): (u32, &str), env: &dyn rupg_analyze::Env) -> Error {
+    use rupg_types::oid::{REGCLASS, REGCOLLATION, REGCONFIG, REGDICTIONARY, REGOPER, REGPROC, REGPROCEDURE};
+    let name = match of {
+        REGPROCEDURE => text.split('(').next().unwrap_or(text),
+        REGCLASS | REGCOLLATION | REGCONFIG | REGDICTIONARY | REGOPER | REGPROC => text,
+        _ => return error,
+    };
+    let parts = rupg_types::qualified_name_list(name).unwrap_or_default();
+    match &parts[..] {
+        [schema, _] if env.namespace(schema).is_none() => {
+            Error::new(SqlState::UNDEFINED_SCHEMA, format!("schema \"{schema}\" does not exist"))
+        }
+        _ => error,
+    }
 }
 
 /// Casts text to the call's result type, with the input syntax of PostgreSQL 15.
 pub(crate) fn number_input(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Text(text)] = arguments else { return Err(Error::internal("a cast without its text")) };
     number_syntax::check_input(call.ret, text, call.session)?;
-    let value = rupg_func::input(call.ret, &input_text(call.ret, text)?, -1, call.session)?;
+    let value = input(call.ret, text, call.session)?;
     if call.ret >= rupg_catalog::FIRST_NORMAL_OID {
         rupg_exec::check_input(call.ret, &value, call.session)?;
     }
@@ -294,7 +331,7 @@ pub(crate) fn interval_field(arguments: &[Value], exact: bool) -> Result<Option<
 /// The limits of the `places` argument of `round` and `trunc`. The rupg library supports only ±`THEIR_PLACES`, while
 /// PostgreSQL supports the wider range `PLACES`.
 const THEIR_PLACES: i32 = 2000;
-const PLACES: (i32, i32) = (-131_072, 16_383);
+const PLACES: (i32, i32) = (-131_073, 16_383);
 
 /// Computes `round(numeric, places)` or `trunc` for more places than the rupg library supports.
 pub(crate) fn rescaled(arguments: &[Value], rounds: bool) -> Result<Option<Value>> {
@@ -316,14 +353,15 @@ pub(crate) fn rescaled(arguments: &[Value], rounds: bool) -> Result<Option<Value
     decimal(&kept, negative, scale).map(|value| Some(Value::Numeric(value)))
 }
 
-fn shown(value: &Numeric) -> String {
+/// Returns the text of a numeric.
+pub(crate) fn shown(value: &Numeric) -> String {
     let mut out = Vec::new();
     numeric_out(value, &mut out);
     String::from_utf8(out).unwrap_or_default()
 }
 
 /// Builds a numeric from its digits, of which `scale` are after the decimal point.
-fn decimal(digits: &BigInt, negative: bool, scale: usize) -> Result<Numeric> {
+pub(crate) fn decimal(digits: &BigInt, negative: bool, scale: usize) -> Result<Numeric> {
     let shown = format!("{digits:0>width$}", width = scale + 1);
     let (before, after) = shown.split_at(shown.len() - scale);
     let sign = if negative && !digits.is_zero() { "-" } else { "" };

@@ -70,7 +70,7 @@ fn rewrite(table: &RangeTableFunc, tokens: &Tokens<'_>) -> Result<Edits> {
     let document = passing + if tokens.is(passing + 1, &["by"]) { 3 } else { 1 };
     let (rows, document) =
         (source(tokens, at..passing), source(tokens, document..tokens.until(document, &["by", "columns"])));
-    let mut columns = Columns::default();
+    let mut columns = ColumnClauses::default();
     for column in table.columns.iter().flatten() {
         if let Node::RangeTableFuncCol(column) = column {
             columns.add(column, tokens)?;
@@ -93,14 +93,14 @@ fn rewrite(table: &RangeTableFunc, tokens: &Tokens<'_>) -> Result<Edits> {
 
 /// The select list of the subquery, and the items of the function's array arguments, as SQL.
 #[derive(Default)]
-struct Columns {
+struct ColumnClauses {
     targets: Vec<String>,
     paths: Vec<String>,
     keep_markup: Vec<String>,
     required: Vec<String>,
 }
 
-impl Columns {
+impl ColumnClauses {
     fn add(&mut self, column: &RangeTableFuncCol, tokens: &Tokens<'_>) -> Result<()> {
         let name = column.colname.as_deref().unwrap_or_default();
         let Some(of) = column.typeName.as_ref().filter(|_| !column.for_ordinality) else {

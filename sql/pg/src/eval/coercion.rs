@@ -53,7 +53,7 @@ impl Compiler<'_> {
                 let text = scope.runtime().output(from, value)?;
                 match gives_text {
                     true => Ok(Value::Text(text)),
-                    false => rupg_func::input(to, &text, -1, scope.runtime()).map_err(pg15::worded),
+                    false => pg15::input(to, &text, scope.runtime()).map_err(pg15::worded),
                 }
             })
         }))

@@ -84,7 +84,7 @@ impl NativeCode {
             kernel: if row.oid == super::jsonb::TO_JSONB {
                 Some(super::jsonb::to_jsonb)
             } else {
-                rupg_func::kernel(row.oid)
+                crate::compat::kernels::of(row.oid)
             },
             fast_path,
             is_replaced: overrides::is_replaced(row.oid),

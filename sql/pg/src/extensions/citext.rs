@@ -68,6 +68,9 @@ fn built_in(name: &str, call: &Call<'_>, texts: &[&str]) -> Result<Value> {
     let call = Call { session: call.session, args: &types, ret: row.rettype, variadic: false, want: None };
     let arguments: Vec<Value> = texts.iter().map(|text| Value::text(*text)).collect();
     let arguments = regex_locale::arguments(row.oid, &arguments)?;
+    if regex_locale::takes_pattern(row.oid) {
+        crate::parse::back_references::check(&arguments)?;
+    }
     match rupg_func::set_kernel(row.oid).filter(|_| row.retset) {
         Some(rows) => Ok(array(rows(&call, &arguments)?.into_iter().flatten())),
         None => rupg_func::kernel(row.oid).ok_or_else(missing)?(&call, &arguments),

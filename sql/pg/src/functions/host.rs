@@ -157,6 +157,10 @@ pub trait Host {
     fn interrupted(&self) -> Result<()>;
     /// Sends a notice or warning to the client.
     fn notice(&self, notice: Error);
+    /// Fails with 22P05 if the client would get this notice, and its encoding lacks one of the characters.
+    fn check_notice(&self, _: &Error) -> Result<()> {
+        Ok(())
+    }
     /// Fails with 53200 if a value of this many bytes would exceed the memory limit.
     fn reserve(&self, bytes: usize) -> Result<()>;
     /// Returns the context that the statement inherits from the functions and triggers that it runs in.

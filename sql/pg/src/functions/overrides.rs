@@ -72,6 +72,8 @@ enum Implementation {
     Called(fn(&Call<'_>, &[Value]) -> Result<Value>),
     /// A two-variable statistical aggregate, or one of its support functions.
     Regression,
+    /// `table_to_xml` or one of its kin, which run queries.
+    XmlMapping,
     /// A function that converts JSON to rows.
     JsonRows(Signature),
     /// Calls the rupg library after reserving memory for the estimated size of the result.
@@ -117,11 +119,13 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (super::conversion::CONVERT_TO, Implementation::Called(super::conversion::convert_to)),
     (super::conversion::CONVERT, Implementation::Called(super::conversion::convert)),
     (super::xpath::table::OID, Implementation::Set(super::xpath::table::rows)),
-    (2931, Implementation::Called(|_, arguments| super::xpath::values(arguments))),
-    (2932, Implementation::Called(|_, arguments| super::xpath::values(arguments))),
-    (2614, Implementation::Called(|_, arguments| super::xpath::exists(arguments))),
-    (3049, Implementation::Called(|_, arguments| super::xpath::exists(arguments))),
-    (3050, Implementation::Called(|_, arguments| super::xpath::exists(arguments))),
+    (2931, Implementation::Called(super::xpath::values)),
+    (2932, Implementation::Called(super::xpath::values)),
+    (2614, Implementation::Called(super::xpath::exists)),
+    (3049, Implementation::Called(super::xpath::exists)),
+    (3050, Implementation::Called(super::xpath::exists)),
+    // `pg_notification_queue_usage`: notifications are stored like rows, in no queue that could fill up.
+    (3296, Implementation::Called(|_, _| Ok(Value::Float8(0.0)))),
     (3715, Implementation::TextTokens),
     (3716, Implementation::TextTokens),
     (NUMBER_INPUT, Implementation::Called(pg15::number_input)),
@@ -207,6 +211,7 @@ fn replacement(function: u32) -> Option<Implementation> {
     let own = FUNCTIONS.iter().find(|(oid, _)| *oid == function).map(|(_, run)| *run);
     own.or_else(|| FORMS.iter().find(|form| form.oid == function).map(|form| Implementation::JsonRows(*form)))
         .or_else(|| collations::runtime::body(function).map(Implementation::Called))
+        .or_else(|| matches!(function, 2923..=2930 | 2933..=2938).then_some(Implementation::XmlMapping))
         .or_else(|| ILIKE.contains(&function).then_some(Implementation::Caseless))
         .or_else(|| {
             (bivariate::AGGREGATES.contains(&function) || bivariate::has_state(function))
@@ -498,8 +503,10 @@ pub(crate) fn of_extension(function: u32) -> Option<&'static str> {
 /// Returns whether the function needs a session to run, rather than being a pure computation.
 pub(crate) fn asks(function: u32) -> bool {
     let run = replacement(original(function));
-    let is_asked = matches!(run, None | Some(Implementation::Session(_) | Implementation::SessionSet(_)))
-        && !information_schema::is_one(original(function));
+    let is_asked = matches!(
+        run,
+        None | Some(Implementation::Session(_) | Implementation::SessionSet(_) | Implementation::XmlMapping)
+    ) && !information_schema::is_one(original(function));
     (is_own(function) && is_asked) || of_extension(function).is_some()
 }
 
@@ -519,6 +526,9 @@ pub(crate) fn call(
     let call = &Call { args: call.args.get(..arguments.len()).unwrap_or(call.args), ..*call };
     let arguments = if is_c { Cow::Borrowed(arguments) } else { regex_locale::arguments(oid, arguments)? };
     let arguments = &*arguments;
+    if regex_locale::takes_pattern(oid) {
+        crate::parse::back_references::check(arguments)?;
+    }
     let kernel = |arguments: &[Value]| {
         rupg_func::kernel(oid).ok_or_else(|| Error::internal(format!("function {oid} has no body")))?(call, arguments)
     };
@@ -572,6 +582,9 @@ fn value(function: u32, arguments: &[Value], around: &CallEnvironment<'_>) -> Re
             _ => Ok(Value::Null),
         },
         Implementation::Session(run) => run(arguments, around),
+        Implementation::XmlMapping => {
+            (around.map_to_xml)(builtin::proc_by_oid(original(function)).map_or("", |row| row.name))
+        }
         Implementation::Set(_)
         | Implementation::SessionSet(_)
         | Implementation::Pg15(_)
@@ -672,6 +685,9 @@ fn match_array(call: &Call<'_>, arguments: &[Value], cases: Cases) -> Result<Val
         let (pair, is_c) = ([text.clone(), pattern.clone()], cases == Cases::Ascii);
         let pair = if ILIKE.contains(function) { lowered(&pair, cases)? } else { pair.into() };
         let pair = if is_c { Cow::Borrowed(&pair[..]) } else { regex_locale::arguments(*function, &pair)? };
+        if regex_locale::takes_pattern(*function) {
+            crate::parse::back_references::check(&pair)?;
+        }
         if kernel(call, &pair)? == Value::Bool(*any) {
             return Ok(Value::Bool(*any));
         }
@@ -706,6 +722,8 @@ pub(crate) struct CallEnvironment<'a> {
     pub names: Option<&'a AnalyzerCatalog>,
     /// The interface to the session that runs the statement.
     pub host: &'a dyn Host,
+    /// Runs the function with this name, `table_to_xml` or one of its kin, on the arguments of the call.
+    pub map_to_xml: &'a dyn Fn(&str) -> Result<Value>,
 }
 
 impl CallEnvironment<'_> {

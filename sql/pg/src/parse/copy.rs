@@ -22,6 +22,8 @@ pub struct Copy {
     pub query_at: usize,
     /// The text of WHERE.
     pub condition: Option<String>,
+    /// The number of characters before the text of WHERE in the statement.
+    pub condition_at: usize,
     /// True for COPY … FROM, false for COPY … TO.
     pub from: bool,
     /// The source or target is a file or program on the server, not the client.
@@ -79,6 +81,10 @@ impl Copy {
             columns: names(&copy.attlist),
             query,
             query_at,
+            condition_at: condition
+                .as_ref()
+                .and_then(|own| text.rfind(own.as_str()))
+                .map_or(0, |at| text[..at].chars().count()),
             condition,
             from: copy.is_from,
             on_server: copy.is_program || copy.filename.is_some(),

@@ -9,6 +9,7 @@
 //! Only the analyser knows that a value is jsonb. So the rewrite is triggered by the analyser's error, which gives the
 //! value's position.
 
+use rupg_analyze::{Expr, ExprKind, Query, types};
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin::ProcRow;
 use rupg_sql::nodes::{
@@ -16,7 +17,7 @@ use rupg_sql::nodes::{
 };
 use rupg_types::{JsonItem, JsonTree, Value, json_index, oid};
 
-use crate::parse::in_lists::children;
+use crate::parse::{in_lists::children, walk::each_node};
 
 /// The name and number of the FlareDB function that subscript assignments call. PostgreSQL has no function with that
 /// oid.
@@ -62,6 +63,61 @@ pub(crate) fn spell_out(node: &mut Node, place: usize) -> bool {
     let mut inner = Vec::new();
     children(node, &mut inner);
     inner.into_iter().any(|inner| spell_out(inner, place))
+}
+
+/// Returns the error 42804 if `error` is the rejection of jsonb subscripts, and these have a slice.
+pub(crate) fn slice_error(statement: &Node, error: &Error) -> Option<Error> {
+    let (place, mut found) = (refused(error)?, None);
+    each_node(&mut statement.clone(), &mut |node| {
+        let (start, subscripts) = match node {
+            Node::A_Indirection(read) => (read.arg.as_mut().and_then(first_place), &mut read.indirection),
+            Node::ResTarget(target) => (usize::try_from(target.location).ok(), &mut target.indirection),
+            _ => return,
+        };
+        for subscript in subscripts.iter_mut().flatten() {
+            if let Node::A_Indices(index) = subscript
+                && index.is_slice
+                && start == Some(place)
+            {
+                let position = index.uidx.as_mut().and_then(first_place);
+                found.get_or_insert(position.or_else(|| index.lidx.as_mut().and_then(first_place)));
+            }
+        }
+    });
+    Some(Error::new(SqlState::DATATYPE_MISMATCH, "jsonb subscript does not support slices").with_position(found?))
+}
+
+/// Returns the error 42804 if a rewritten subscript is neither an integer nor a string.
+pub(crate) fn type_error(query: &Query) -> Option<Error> {
+    /// The `pg_proc.oid` of `jsonb_extract_path`.
+    const EXTRACT_PATH: u32 = 3217;
+    // The calls and casts of the rewrite are those without a position.
+    let of_key = |key: &Expr| {
+        let operand = match &key.kind {
+            ExprKind::CoerceViaIo(operand, _) => &**operand,
+            ExprKind::Func(cast) => cast.args.first().filter(|operand| types::base(operand.ty) == oid::BOOL)?,
+            _ => return None,
+        };
+        (key.location.is_none() && !matches!(types::base(operand.ty), oid::INT2 | oid::INT4 | oid::UNKNOWN)).then(
+            || {
+                Error::new(
+                    SqlState::DATATYPE_MISMATCH,
+                    format!("subscript type {} is not supported", types::name(operand.ty)),
+                )
+                .with_hint("jsonb subscript must be coercible to either integer or text.")
+                .with_position(operand.location)
+            },
+        )
+    };
+    let of_call = |expr: &Expr| match &expr.kind {
+        ExprKind::Func(call) if call.oid == EXTRACT_PATH && expr.location.is_none() => match &call.args.get(1)?.kind {
+            ExprKind::Array { elements, .. } => elements.iter().find_map(&of_key),
+            _ => None,
+        },
+        _ => None,
+    };
+    let exprs = if query.funcs.contains(&EXTRACT_PATH) { query.all_exprs(0) } else { Vec::new() };
+    exprs.into_iter().find_map(|(expr, depth)| expr.find(depth, &mut |expr, _| of_call(expr)))
 }
 
 fn name(name: &str) -> Option<Node> {

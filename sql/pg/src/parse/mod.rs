@@ -1,10 +1,12 @@
 //! Parsing with PostgreSQL's grammar, and the parsed forms of utility statements other than DDL.
 
+pub(crate) mod back_references;
 pub(crate) mod collate;
 pub mod copy;
 pub mod cursor;
 pub(crate) mod in_lists;
 pub mod inner;
+pub(crate) mod input_values;
 pub(crate) mod json_subscripts;
 pub mod lexemes;
 pub mod maintenance;

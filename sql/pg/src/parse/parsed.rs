@@ -146,6 +146,12 @@ impl ParsedStatement {
         }
     }
 
+    /// Returns the new label of ALTER TYPE … ADD VALUE.
+    pub fn added_label(&self) -> Option<&str> {
+        let Node::AlterEnumStmt(alter) = &self.node else { return None };
+        alter.newVal.as_deref().filter(|_| alter.oldVal.is_none())
+    }
+
     /// Returns whether the statement is CREATE OR REPLACE.
     pub fn replaces(&self) -> bool {
         match &self.node {

@@ -157,8 +157,8 @@ impl<'a> Frame<'a> {
         Ok(rows)
     }
 
-    /// Analyses and runs a statement without parameters. Returns the types of its columns, and its rows.
-    pub(super) fn run_parsed(&self, parsed: &ParsedStatement) -> Result<(Vec<u32>, Rows)> {
+    /// Analyses and runs a statement without parameters. Returns its columns and its rows.
+    pub(super) fn run_parsed(&self, parsed: &ParsedStatement) -> Result<(Vec<crate::Column>, Rows)> {
         self.cover(parsed.text())?;
         let prepared = self.lock(|| {
             let runtime = self.runtime();
@@ -166,7 +166,7 @@ impl<'a> Frame<'a> {
             statement.check_privileges()?;
             PreparedStatement::new(statement, &runtime)
         })?;
-        Ok((prepared.types.clone(), self.run(&prepared, &[], None)?))
+        Ok((prepared.nested.statement.columns(), self.run(&prepared, &[], None)?))
     }
 
     /// Runs a statement that is neither a query nor a change of rows.

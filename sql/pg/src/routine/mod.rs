@@ -10,6 +10,7 @@ mod plpgsql;
 mod sql;
 mod stack;
 pub mod triggers;
+mod xml_mapping;
 
 use std::sync::Arc;
 
@@ -122,7 +123,11 @@ impl Functions for UserFunctions {
         let scope = runtime.call_scope().of_function(false, false);
         let result = StackGuard::run(|| Frame::new(runtime, &scope, Some(text))?.run_parsed(query));
         runtime.activate();
-        result
+        result.map(|(columns, rows)| (columns.iter().map(|column| column.oid).collect(), rows))
+    }
+
+    fn map_to_xml(&self, runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Result<Value> {
+        xml_mapping::call(runtime, name, arguments)
     }
 }
 

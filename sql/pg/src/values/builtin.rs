@@ -131,7 +131,7 @@ impl Step {
     fn function(oid: u32, constants: &[Value]) -> Option<Step> {
         let row = builtin::proc_by_oid(oid).filter(|row| row.strict && !overrides::is_replaced(oid))?;
         let constants = constants.iter().take(row.argtypes.len() - 1).cloned().collect();
-        Some(Step::Function(row, rupg_func::kernel(oid)?, constants))
+        Some(Step::Function(row, crate::compat::kernels::of(oid)?, constants))
     }
 
     fn is_immutable(&self) -> bool {

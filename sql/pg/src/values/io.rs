@@ -59,6 +59,12 @@ pub fn plain_input(of: u32, text: &str) -> Result<Value> {
     value.map_err(rupg_func::type_error)
 }
 
+/// Checks a value that a client has sent in binary format, as [`input`] checks text. Fails with 55P04 for an enum label
+/// that is not committed yet.
+pub fn check_received(oid: u32, value: &Value) -> Result<()> {
+    crate::parse::input_values::check(oid, value)
+}
+
 /// Checks a value of an extension-defined type against its type modifier, and fails if it does not fit.
 pub fn fitting(oid: u32, type_mod: i32, value: Value) -> Result<Value> {
     if type_mod < 0 || crate::oids::object_of(oid).is_none() {

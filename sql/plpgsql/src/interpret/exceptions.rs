@@ -71,7 +71,7 @@ impl<H: Host> Interpreter<'_, H> {
         }
         let report = self.raised_report(raise)?;
         match raise.level {
-            Some(level) => self.host.notify(level, report.with(Item::Stack, call_stack())),
+            Some(level) => self.host.notify(level, report.with(Item::Stack, call_stack()))?,
             None => return Err(H::error(report)),
         }
         Ok(())

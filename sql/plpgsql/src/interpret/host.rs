@@ -81,8 +81,8 @@ pub trait Host {
     fn checks_assertions(&self) -> bool;
     /// Returns what the extra check with this name does; `None` if it is off.
     fn extra_check(&self, name: &str) -> Option<ExtraCheck>;
-    /// Sends a message to the client.
-    fn notify(&self, level: Level, report: Report);
+    /// Sends a message to the client. Fails if the client's encoding cannot show it.
+    fn notify(&self, level: Level, report: Report) -> Result<(), Self::Error>;
 
     /// Returns the value of a variable.
     fn read(&self, variable: VariableId) -> Self::Value;

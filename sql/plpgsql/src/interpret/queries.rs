@@ -82,7 +82,7 @@ impl<H: Host> Interpreter<'_, H> {
         if is_refused || check == Some(ExtraCheck::Error) {
             return Err(H::error(report));
         }
-        self.host.notify(Level::Warning, report.with(Item::Stack, call_stack()));
+        self.host.notify(Level::Warning, report.with(Item::Stack, call_stack()))?;
         self.host.assign_row(&into.destination, row)
     }
 

@@ -146,6 +146,9 @@ pub fn definition(
         return Ok(());
     }
     if let Some(made) = &defined.made {
+        if let Some(schema) = names.multirange_schema(id).filter(|schema| *schema != made.schema) {
+            catalog.check(&catalog.securable_schema(schema)?, acl::CREATE)?;
+        }
         return parts(catalog, made, (id, names));
     }
     for object in defined.changed.iter().filter_map(|id| catalog.object(*id)) {

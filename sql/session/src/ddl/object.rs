@@ -177,6 +177,12 @@ fn change_objects(
         Dependents::of(&catalog, analyzer_catalog::with_users(changed.iter().copied().filter(has_new_names), &catalog));
     dependents.objects.retain(|id| !changed.contains(id));
     dependents.follow(pending, objects, names)?;
+    if let Some(added) = parsed.added_label() {
+        let labels = changed.iter().filter_map(|id| pg::types::labels(*id)).flat_map(|(_, labels)| labels);
+        labels
+            .filter(|label| label.label == added)
+            .for_each(|label| catalog::user_types::add_uncommitted_label(label.oid));
+    }
     bindings.iter().try_for_each(|(id, bound)| pending.catalog.check_bound(*id, bound))
 }
 

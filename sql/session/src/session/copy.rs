@@ -5,7 +5,7 @@
 //! | table | how rows are stored |
 //! | --- | --- |
 //! | created in this transaction | committed immediately, in batches |
-//! | partitioned, or with triggers or generated columns, or the statement has WHERE | by the executor, see [`CopyInsert`] |
+//! | a view; with partitions, triggers or generated columns; or with WHERE | by the executor, see [`CopyInsert`] |
 //! | empty, and many rows arrive | by a bulk load, see [`staging`] |
 //! | any other | through the transaction's buffer |
 
@@ -31,6 +31,7 @@ use table::{
 use super::{
     ActiveWork, Session, Step,
     copy_insert::CopyInsert,
+    copy_target::view_as_table,
     portal::{Portal, PreparedStatement, Progress, RunningStatement, Source, Tag},
     staging,
     step::{CopyFormat, RowBatch},
@@ -93,6 +94,8 @@ enum Sink {
     Buffer,
     /// Rows go through an INSERT in the executor, e.g. for triggers or partitions.
     Insert(Box<CopyInsert>),
+    /// The COPY fails with this error as soon as the client has sent something.
+    Refusal(SqlError),
 }
 
 impl CopyOut {
@@ -125,7 +128,7 @@ impl CopyIn {
     fn rows_at_once(&self) -> usize {
         match &self.sink {
             Sink::Bulk(_) if self.drawn.is_empty() && !self.target.table.checks_new_rows() => 1,
-            Sink::Bulk(_) | Sink::Buffer | Sink::Insert(_) => ROWS_AT_ONCE,
+            Sink::Bulk(_) | Sink::Buffer | Sink::Insert(_) | Sink::Refusal(_) => ROWS_AT_ONCE,
             Sink::Undecided => staging::LEAST_ROWS,
         }
     }
@@ -260,7 +263,11 @@ impl Session {
     ) -> SqlResult<(Table, Arc<CatalogSnapshot>)> {
         loop {
             let snapshot = self.snapshot();
-            let table = copied_table(&snapshot, named, true)?.clone();
+            let table = match (copied_table(&snapshot, named, true), snapshot.view(named.0.as_deref(), &named.1)) {
+                // The INSERT that stores the rows checks the privileges on a view, and locks it.
+                (Err(_), Some(view)) => return Ok((view_as_table(view, &snapshot)?, Arc::clone(&snapshot))),
+                (table, _) => table?.clone(),
+            };
             snapshot.check_columns(&table, &columns_of(&table, columns)?, acl::INSERT)?;
             table.check_collator_versions()?;
             if snapshot.policies_for(&table, snapshot.user())?.is_some() {
@@ -283,9 +290,13 @@ impl Session {
         self.admit_write("COPY FROM", table.is_temporary())?;
         let now_us = self.open(false)?.now_us;
         let (target, settings) = (Target::new(Arc::clone(&table)), self.timed_settings());
-        let is_partitioned = table.family.partitioned_by.is_some();
-        let inserts = is_partitioned || snapshot.computes_rows(table.id) || copy.what.condition.is_some();
+        let stores_no_rows = table.family.partitioned_by.is_some() || snapshot.by_id(table.id).is_none();
+        let inserts = stores_no_rows || snapshot.computes_rows(table.id) || copy.what.condition.is_some();
+        let refusal = self.copy_refusal(&table, copy, &snapshot)?;
         let (mut input, sink) = match inserts {
+            _ if let Some(error) = &refusal => {
+                (Input::of_values(&table, copy, &settings)?, Sink::Refusal(error.clone()))
+            }
             true => (
                 Input::of_values(&table, copy, &settings)?,
                 Sink::Insert(Box::new(CopyInsert::new(self, &table, copy)?)),
@@ -361,6 +372,9 @@ impl Session {
                 if simple {
                     self.end_implicit();
                 }
+                if matches!(copy.sink, Sink::Refusal(_)) {
+                    return Err(error);
+                }
                 // An error from writing a batch of rows cannot be attributed to an input line, so give the table's name
                 // as its context.
                 Err(error.with_place(format!("COPY {}", copy.target.table.name)))
@@ -370,6 +384,9 @@ impl Session {
 
     async fn copy_rows(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
         self.backend.cancel.check()?;
+        if let Sink::Refusal(error) = &copy.sink {
+            return Err(error.clone());
+        }
         let mut read = 0;
         while let Some(row) = copy.input.next_row()? {
             read += 1;
@@ -488,7 +505,7 @@ impl Session {
                 crate::thread::enter().await?;
                 copy.count = insert.run(self)?;
             }
-            Sink::Undecided | Sink::Buffer => {}
+            Sink::Undecided | Sink::Buffer | Sink::Refusal(_) => {}
         }
         if copy.checks.is_empty() {
             return Ok(());
@@ -530,17 +547,6 @@ fn copied_table<'a>(
         Err(error) => error,
     };
     match snapshot.view(schema.as_deref(), name) {
-        Some(view)
-            if from
-                && snapshot
-                    .objects()
-                    .any(|known| known.kind == pg::ObjectKind::Trigger && known.objects.contains(&view.id)) =>
-        {
-            Err(SqlError::unsupported("COPY into a view"))
-        }
-        Some(_) if from => {
-            Err(refused("view").with_hint("To enable copying to a view, provide an INSTEAD OF INSERT trigger."))
-        }
         Some(_) => Err(refused("view").with_hint("Try the COPY (SELECT ...) TO variant.")),
         None if snapshot.resolve_sequence(schema.as_deref(), name).is_ok() => Err(refused("sequence")),
         None => Err(unknown),

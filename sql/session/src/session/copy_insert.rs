@@ -11,7 +11,10 @@ use catalog::{
 };
 use executor::plan_cache::CachedQuery;
 use parking_lot::Mutex;
-use pg::{CallScope, Statement};
+use pg::{
+    CallScope, Statement,
+    tree::{Expr, ExprKind},
+};
 use table::spill::RowStore;
 
 use super::{Session, query::QueryOptions};
@@ -27,6 +30,8 @@ pub(super) struct CopyInsert {
     columns: Vec<usize>,
     /// The condition of COPY's WHERE clause.
     condition: Option<String>,
+    /// The number of characters before the condition in the statement.
+    condition_at: usize,
     rows: RowStore,
 }
 
@@ -34,7 +39,8 @@ impl CopyInsert {
     /// Prepares the INSERT, so that errors in the WHERE clause are reported before any row is read.
     pub fn new(session: &Session, table: &Table, copy: &CopyStatement) -> SqlResult<Self> {
         let (columns, rows) = (columns_of(table, &copy.what.columns)?, RowStore::new(&session.gateway.config().spill));
-        let insert = CopyInsert { table: Arc::clone(table), columns, condition: copy.what.condition.clone(), rows };
+        let (condition, condition_at) = (copy.what.condition.clone(), copy.what.condition_at);
+        let insert = CopyInsert { table: Arc::clone(table), columns, condition, condition_at, rows };
         insert.analyze(session).map(|_| insert)
     }
 
@@ -66,6 +72,16 @@ impl CopyInsert {
         format!("(SELECT {})", Vec::from_iter(targets).join(", "))
     }
 
+    /// Makes an error of the query `sql`, which ends with the condition, refer to the WHERE clause of COPY.
+    fn in_condition(&self, error: SqlError, sql: &str) -> SqlError {
+        let before = sql.chars().count() - self.condition.as_ref().map_or(0, |own| own.chars().count());
+        let message = error.message.replace("allowed in WHERE", "allowed in COPY FROM WHERE conditions");
+        match error.position.and_then(|at| at.checked_sub(before as u32)) {
+            Some(at) => error.with_message(message).with_position(at + self.condition_at as u32),
+            None => error.with_message(message).without_position(),
+        }
+    }
+
     fn analyze(&self, session: &Session) -> SqlResult<Arc<CachedQuery>> {
         let (table, catalog, facts) = (&self.table, session.snapshot(), session.facts());
         let (schema, name, all) =
@@ -93,14 +109,23 @@ impl CopyInsert {
                 &Vec::from_iter(columns.iter().map(base_type)),
                 false,
                 &facts,
-            )?;
+            )
+            .map_err(|error| SqlError::located(error, sql))?;
             SqlResult::Ok(statement.check_privileges().map(|()| statement)?)
         };
-        let filter = filter.map(|sql| analyze(&sql, &all)).transpose().map_err(SqlError::without_position)?;
-        if filter.iter().flat_map(|filter| &filter.query().filter).any(pg::tree::has_subquery) {
-            let message = "cannot use subquery in COPY FROM WHERE condition";
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-        }
+        let analyze_filter = |sql: &str| {
+            let statement: Statement = analyze(sql, &all)?;
+            let is_subquery = |expr: &Expr| matches!(expr.kind, ExprKind::SubLink(_)).then_some(expr.location);
+            let condition = statement.query().filter.as_ref();
+            let Some(position) = condition.and_then(|own| own.find(0, &mut |expr, _| is_subquery(expr))) else {
+                return Ok(statement);
+            };
+            let error =
+                pg::Error::new(pg::SqlState::FEATURE_NOT_SUPPORTED, "cannot use subquery in COPY FROM WHERE condition");
+            Err(SqlError::located(error.with_position(position), sql))
+        };
+        let filter =
+            filter.map(|sql| analyze_filter(&sql).map_err(|error| self.in_condition(error, &sql))).transpose()?;
         let statement = analyze(&insert, &self.columns).map_err(SqlError::without_position)?;
         CachedQuery::new(statement.into_copy(ALIAS, filter), insert.into(), &catalog)
     }

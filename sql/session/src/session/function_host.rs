@@ -62,6 +62,17 @@ impl SessionHost<'_> {
     }
 }
 
+fn severity_of(notice: &pg::Error) -> Severity {
+    match notice.level() {
+        Some(pg::Level::Debug) => Severity::Debug,
+        Some(pg::Level::Log) => Severity::Log,
+        Some(pg::Level::Info) => Severity::Info,
+        Some(pg::Level::Notice) => Severity::Notice,
+        None if notice.is_notice() || notice.state() == pg::SqlState::SUCCESSFUL_COMPLETION => Severity::Notice,
+        Some(pg::Level::Warning) | None => Severity::Warning,
+    }
+}
+
 impl pg::Host for SessionHost<'_> {
     fn statements(&self) -> Option<&dyn StatementHost> {
         Some(self)
@@ -149,15 +160,18 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn notice(&self, notice: pg::Error) {
-        let severity = match notice.level() {
-            Some(pg::Level::Debug) => Severity::Debug,
-            Some(pg::Level::Log) => Severity::Log,
-            Some(pg::Level::Info) => Severity::Info,
-            Some(pg::Level::Notice) => Severity::Notice,
-            None if notice.is_notice() || notice.state() == pg::SqlState::SUCCESSFUL_COMPLETION => Severity::Notice,
-            Some(pg::Level::Warning) | None => Severity::Warning,
-        };
+        let severity = severity_of(&notice);
         self.session.borrow().backend.notice(SqlError::from(notice).with_severity(severity));
+    }
+
+    fn check_notice(&self, notice: &pg::Error) -> pg::Result<()> {
+        let session = self.session.borrow();
+        let encoding = session.client_encoding();
+        if !encoding.converts() || !session.settings.shows(severity_of(notice)) {
+            return Ok(());
+        }
+        let texts = [Some(notice.message()), notice.detail(), notice.hint()];
+        texts.into_iter().flatten().try_for_each(|text| encoding.encode(text.as_bytes()).map(drop))
     }
 
     fn call_scope(&self) -> &CallScope {

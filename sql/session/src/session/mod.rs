@@ -49,6 +49,7 @@ mod connect;
 mod constraints;
 mod copy;
 mod copy_insert;
+mod copy_target;
 mod create_as;
 mod cumulative_statistics;
 mod current_of;

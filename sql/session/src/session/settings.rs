@@ -126,7 +126,7 @@ const ROWS: &[Row] = &[
     row("max_identifier_length", "63", Kind::Fixed, false),
     row("max_index_keys", "32", Kind::Fixed, false),
     row("geqo", "on", BOOL, false),
-    row("xmloption", "content", Kind::DefaultOnly, false),
+    row("xmloption", "content", Kind::OneOf(&["content", "document"]), false),
     row("lc_collate", "C", Kind::Fixed, false),
     row("lc_ctype", "C.UTF-8", Kind::Fixed, false),
     row("lc_messages", "C", Kind::Free, false),
@@ -148,7 +148,7 @@ const ROWS: &[Row] = &[
     row("quote_all_identifiers", "off", Kind::DefaultOnly, false),
     row("backslash_quote", "safe_encoding", Kind::DefaultOnly, false),
     row("timezone_abbreviations", "Default", Kind::DefaultOnly, false),
-    row("xmlbinary", "base64", Kind::DefaultOnly, false),
+    row("xmlbinary", "base64", Kind::OneOf(&["base64", "hex"]), false),
     row("gin_fuzzy_search_limit", "0", Kind::DefaultOnly, false),
     row("lc_monetary", "C", Kind::CLocale, false),
     row("lc_numeric", "C", Kind::CLocale, false),
@@ -209,8 +209,16 @@ const READ_FROM: &str = "flaredb.read_from";
 /// The setting that controls which parts of a query run in the columnar engine instead of the row executor.
 const COLUMNAR: &str = "flaredb.columnar";
 /// The settings that analysis and constant folding read, beside the search path and the user.
-const ANALYSIS_SETTINGS: [&str; 6] =
-    ["TimeZone", "DateStyle", "IntervalStyle", TEXT_SEARCH, "bytea_output", "extra_float_digits"];
+const ANALYSIS_SETTINGS: [&str; 8] = [
+    "TimeZone",
+    "DateStyle",
+    "IntervalStyle",
+    TEXT_SEARCH,
+    "bytea_output",
+    "extra_float_digits",
+    "xmlbinary",
+    "xmloption",
+];
 
 const INTERVAL_STYLES: &[&str] = &["postgres", "postgres_verbose", "sql_standard", "iso_8601"];
 /// The values of `client_min_messages`, from the least to the most severe.
@@ -647,11 +655,15 @@ impl Settings {
         least <= MESSAGES.iter().position(|known| *known == place)
     }
 
-    /// Copies the custom settings (those with a dot, like `app.user`) into `format`, so that functions without access
-    /// to the session can read them.
+    /// Copies the custom settings (those with a dot, like `app.user`) and those of XML into `format`, so that functions
+    /// without access to the session can read them.
     fn tell_extensions(&mut self) {
-        if self.values.own != *self.format.extensions {
-            self.format.extensions = Arc::new(self.values.own.clone());
+        let mut all = self.values.own.clone();
+        let of_xml = ["xmlbinary", "xmloption"].map(|name| (&ROWS[PLACES[name]], &self.values.rows[PLACES[name]]));
+        let changed = of_xml.into_iter().filter(|(row, value)| row.default != value.as_str());
+        all.extend(changed.map(|(row, value)| (row.name.to_owned(), value.clone())));
+        if all != *self.format.extensions {
+            self.format.extensions = Arc::new(all);
             self.generation += 1;
         }
     }
@@ -723,6 +735,7 @@ impl Settings {
             "DateStyle" => self.format.date_format = date_format(value),
             "IntervalStyle" => self.format.interval_style = interval_style(value),
             TEXT_SEARCH => self.format.text_search = value.as_str().into(),
+            "xmlbinary" | "xmloption" => self.tell_extensions(),
             "bytea_output" => self.format.bytea_escape = value == "escape",
             "extra_float_digits" => self.format.extra_float_digits = value.parse().unwrap_or(1),
             name if log_settings::NAMES.contains(&name) => self.parse_log_settings(),

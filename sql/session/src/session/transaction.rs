@@ -467,6 +467,7 @@ impl Session {
         // Other sessions wait for this transaction's table locks by queueing on row locks. Hold those row locks beyond
         // the commit, so that the waiters see the schema change before they proceed.
         let queues = self.transaction.tables.detach(&txn);
+        self.backend.begins_commit();
         let result = self.commit_txn(&txn, pending.as_ref(), explicit).await;
         match result {
             Ok(version) => {
@@ -667,7 +668,9 @@ impl Session {
         self.transaction.fence.end();
         self.end_cursors(committed);
         user_types::end_transaction();
-        self.backend.ends();
+        if let Some(xid) = self.backend.ends(committed) {
+            self.record_outcome(xid, committed);
+        }
         self.backend.cancel.memory().end_transaction();
         self.backend.advisory.ends();
         self.backend.advisory.end_since(0);

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use catalog::{
-    error::{SqlError, SqlResult},
+    error::{SqlError, SqlResult, SqlState},
     types::{Datum, FormatSettings, PgType, Text, opaque},
 };
 
@@ -25,6 +25,13 @@ pub(super) const TXID_SNAPSHOT: u32 = 2970;
 const PENDING_XID: u64 = u64::MAX;
 /// The pause before `pg_current_snapshot()` polls again, if some transaction is still fetching its id from PD.
 const PENDING_PAUSE: Duration = Duration::from_millis(1);
+/// The number of ended transactions whose outcome a node remembers, for `pg_xact_status`.
+const MAX_OUTCOMES: usize = 16_384;
+
+/// Returns whether a number can be a transaction id. In PostgreSQL its low 32 bits are never all zero.
+fn is_valid_xid(number: u64) -> bool {
+    number as u32 != 0
+}
 
 /// Publishes the transaction id `xid` to other sessions when dropped. This clears the "pending" placeholder even if the
 /// request to PD for the id is cancelled.
@@ -49,7 +56,11 @@ impl Session {
         }
         let mut assignment = XidAssignment { backend: &self.backend, xid: 0 };
         assignment.backend.set_xid(PENDING_XID);
-        assignment.xid = self.gateway.config().pd.timestamp().await?.0;
+        let mut xid = 0;
+        while !is_valid_xid(xid) {
+            xid = self.gateway.config().pd.timestamp().await?.0;
+        }
+        assignment.xid = xid;
         Ok(assignment.xid)
     }
 
@@ -58,7 +69,11 @@ impl Session {
         self.txn().await?;
         let text = match (self.open(false)?.fixed_snapshot(), self.backend.xid_snapshot()) {
             (None, _) => {
-                let xmax = self.gateway.config().pd.timestamp().await?.0;
+                // An id that the running statement has assigned is newer than the statement's snapshot.
+                let xmax = match self.backend.new_xid().filter(|_| !self.is_in_function()) {
+                    Some(own) => own,
+                    None => self.gateway.config().pd.timestamp().await?.0,
+                };
                 self.snapshot_text(xmax).await?
             }
             (Some(_), XidSnapshot::Known(text)) => text,
@@ -78,22 +93,44 @@ impl Session {
         opaque::parse(&Text::from(text), of.plain(), &FormatSettings::default())
     }
 
-    /// Implements `pg_xact_status`. Fails with 0A000 for a transaction that has ended, because outcomes are not
-    /// recorded.
+    /// Implements `pg_xact_status`. Fails with 22023 for a future id. Fails with 0A000 for an ended transaction unless
+    /// this node remembers it, because outcomes are not stored.
     pub(super) async fn xid_status(&mut self, xid: &Datum) -> SqlResult<Datum> {
         let xid = match xid {
             Datum::Other(bytes) => bytes[..].try_into().map(u64::from_be_bytes).unwrap_or_default(),
             other => other.as_i64().unwrap_or_default().cast_unsigned(),
         };
-        match xid != 0 && running_xids(&self.gateway).await?.contains(&xid) {
-            true => Ok(Datum::text("in progress")),
-            false => Err(SqlError::unsupported("the status of a transaction that is not in progress")),
+        // FlareDB assigns no ids of 32 bits. In PostgreSQL, 1 and 2 stand for the rows that every transaction sees.
+        if let Ok(small) = u32::try_from(xid) {
+            return Ok(if matches!(small, 1 | 2) { Datum::text("committed") } else { Datum::Null });
         }
+        if running_xids(&self.gateway).await?.contains(&xid) {
+            return Ok(Datum::text("in progress"));
+        }
+        let outcome = self.gateway.backends().outcomes.lock().iter().rfind(|(own, _)| *own == xid).copied();
+        if let Some((_, committed)) = outcome {
+            return Ok(Datum::text(if committed { "committed" } else { "aborted" }));
+        }
+        Err(match xid >= self.gateway.config().pd.timestamp().await?.0 {
+            true => SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("transaction ID {xid} is in the future")),
+            false => SqlError::unsupported("the status of a transaction that has ended long ago or on another node"),
+        })
+    }
+
+    /// Remembers how the transaction with this id has ended.
+    pub(super) fn record_outcome(&self, xid: u64, committed: bool) {
+        let mut outcomes = self.gateway.backends().outcomes.lock();
+        if outcomes.len() == MAX_OUTCOMES {
+            outcomes.pop_front();
+        }
+        outcomes.push_back((xid, committed));
     }
 
     /// Formats a snapshot as `xmin:xmax:xip_list`. The list has the other running transactions whose id is below
     /// `xmax`.
     async fn snapshot_text(&mut self, xmax: u64) -> SqlResult<String> {
+        // No transaction has an invalid id, so the next number means the same bound.
+        let xmax = xmax + u64::from(!is_valid_xid(xmax));
         let mut running = running_xids(&self.gateway).await?;
         running.retain(|xid| (1..xmax).contains(xid));
         running.sort_unstable();

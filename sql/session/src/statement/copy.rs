@@ -48,6 +48,8 @@ pub struct Layout {
     pub force_not_null: Columns,
     /// The encoding of the data, if it is known yet.
     pub encoding: Option<Encoding>,
+    /// FREEZE was given. It only restricts the table, whose rows are as visible as frozen ones anyway.
+    pub freezes: bool,
 }
 
 /// The data format of COPY.
@@ -89,7 +91,7 @@ impl Columns {
 
 /// Parses a COPY statement. Fails with 0A000 for files and programs of the server.
 pub fn parse(sql: &str) -> SqlResult<CopyStatement> {
-    let what = pg::Copy::parse(sql).map_err(|error| SqlError::located(error, sql))?;
+    let what = pg::Copy::parse(sql).map_err(|error| SqlError::located(pg::pg15::worded(error), sql))?;
     if what.on_server {
         return Err(SqlError::unsupported("COPY with a file or program of the server")
             .with_hint("COPY … FROM STDIN and TO STDOUT, and \\copy of psql, use files of the client."));
@@ -133,7 +135,6 @@ impl RawCopyOptions {
     fn take(&mut self, option: &RawCopyOption, from: bool) -> SqlResult<()> {
         match option.name.as_str() {
             "format" => once(&mut self.kind, kind(option)?),
-            // FREEZE is accepted and ignored: rows loaded into a new table are already as visible as frozen rows.
             "freeze" => once(&mut self.freeze, boolean(option)?),
             "delimiter" => once(&mut self.delimiter, word(option)?),
             "null" => once(&mut self.null, word(option)?),
@@ -207,6 +208,7 @@ impl RawCopyOptions {
             force_null,
             force_not_null,
             encoding: self.encoding,
+            freezes: self.freeze == Some(true),
         })
     }
 }

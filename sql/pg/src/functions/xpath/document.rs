@@ -1,11 +1,11 @@
 //! An XML document as a list of its nodes in document order. An element's attributes directly follow it.
 
-use std::fmt::Write;
+use std::{collections::BTreeMap, fmt::Write};
 
 use roxmltree::{Document, Node, NodeType, ParsingOptions};
 use rupg_common::{Error, Result, SqlState};
 
-use crate::functions::interrupt;
+use crate::{functions::interrupt, parse::parsed::not_yet};
 
 /// The type of a node (XPath 1.0, section 5).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,6 +32,8 @@ pub(super) struct Item {
     pub namespace: String,
     /// The content of any node but an element or the root.
     pub value: String,
+    /// The node is a text that was written as one or more adjacent CDATA sections.
+    is_cdata: bool,
     /// The prefixes and URIs that an element declares. The prefix of the default namespace is empty.
     declarations: Vec<(String, String)>,
 }
@@ -46,6 +48,74 @@ impl Item {
 /// A parsed document.
 pub(super) struct Tree {
     pub nodes: Vec<Item>,
+    /// The warnings about relative namespace URIs, in the words of libxml2.
+    pub warnings: Vec<String>,
+    has_doctype: bool,
+}
+
+/// A document's text with a processing instruction in place of each run of CDATA sections. The parser would merge the
+/// sections with the text around them, while PostgreSQL keeps them as nodes.
+struct MarkedSource {
+    text: String,
+    /// The content of each run, by the byte offset of its processing instruction in `text`.
+    sections: BTreeMap<usize, String>,
+}
+
+impl MarkedSource {
+    /// Marks the sections of a well-formed document whose root element begins at the byte offset `root`. Fails with
+    /// 0A000 for a reference to an entity of the DTD, which PostgreSQL does not expand into nodes.
+    fn new(document: &str, root: usize) -> Result<Self> {
+        let (prolog, mut rest) = document.split_at(root);
+        let mut source = MarkedSource { text: prolog.to_owned(), sections: BTreeMap::new() };
+        while let Some(at) = rest.find(['<', '&']) {
+            source.text.push_str(&rest[..at]);
+            rest = &rest[at..];
+            let mut content = None::<String>;
+            while let Some((section, after)) = rest.strip_prefix("<![CDATA[").and_then(|open| open.split_once("]]>")) {
+                content.get_or_insert_default().push_str(&section.replace("\r\n", "\n").replace('\r', "\n"));
+                rest = after;
+            }
+            if let Some(content) = content {
+                source.sections.insert(source.text.len(), content);
+                source.text.push_str("<?cdata?>");
+                continue;
+            }
+            let predefined = ["&#", "&amp;", "&lt;", "&gt;", "&quot;", "&apos;"];
+            if rest.starts_with('&') && !predefined.iter().any(|known| rest.starts_with(known)) {
+                return Err(not_yet("XPath on a document that uses an entity of its DTD"));
+            }
+            let verbatim = [("<!--", "-->"), ("<?", "?>")].into_iter().find(|(start, _)| rest.starts_with(start));
+            let length =
+                verbatim.and_then(|(start, end)| Some(start.len() + rest[start.len()..].find(end)?)).unwrap_or(1);
+            source.text.push_str(&rest[..length]);
+            rest = &rest[length..];
+        }
+        source.text.push_str(rest);
+        Ok(source)
+    }
+}
+
+/// Returns whether a namespace name has only the characters of a URI (RFC 3986, section 2).
+fn is_uri(name: &str) -> bool {
+    let is_escape = |digits: &str| digits.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    name.bytes().all(|byte| byte.is_ascii_graphic() && !b"<>\"{}|\\^`".contains(&byte))
+        && name.split('%').skip(1).all(is_escape)
+}
+
+/// Returns libxml2's warning for an element whose default namespace is the relative `uri`. `start` is the byte offset
+/// of the element. The warning shows up to 80 bytes of the line, and points behind the declaration.
+fn relative_uri_warning(source: &str, start: usize, uri: &str) -> Option<String> {
+    const SHOWN_BYTES: usize = 80;
+    let declaration = start + source[start..].find("xmlns=")?;
+    let end = declaration + source[declaration..].find(uri)? + uri.len() + 1;
+    let before = source.get(..end)?;
+    let first = before.rfind('\n').map_or(0, |at| at + 1).max(end.saturating_sub(SHOWN_BYTES));
+    let line = source.get(first..)?.lines().next()?;
+    let (number, line) = (before.matches('\n').count() + 1, &line[..line.floor_char_boundary(SHOWN_BYTES)]);
+    Some(format!(
+        "line {number}: xmlns: URI {uri} is not absolute\n{line}\n{}^",
+        " ".repeat((end - first).min(SHOWN_BYTES))
+    ))
 }
 
 impl Tree {
@@ -59,17 +129,28 @@ impl Tree {
         let invalid = || Error::new(SqlState::INVALID_XML_DOCUMENT, "could not parse XML document");
         interrupt::reserve(text.len().saturating_mul(Self::MEMORY_FACTOR))?;
         rupg_types::xml_in(text.as_bytes(), true, &mut |_| {}).map_err(|_| invalid())?;
-        let options = ParsingOptions { allow_dtd: true, ..ParsingOptions::default() };
-        let document =
-            Document::parse_with_options(text, options).map_err(|error| invalid().with_detail(error.to_string()))?;
-        let mut tree = Tree { nodes: Vec::new() };
-        tree.push(document.root(), None, text);
-        Ok(tree)
+        let options = || ParsingOptions { allow_dtd: true, ..ParsingOptions::default() };
+        let malformed = |error: roxmltree::Error| invalid().with_detail(error.to_string());
+        let root = match text.contains("<!") {
+            true => Document::parse_with_options(text, options()).map_err(malformed)?.root_element().range().start,
+            false => text.len(),
+        };
+        let source = MarkedSource::new(text, root)?;
+        let document = Document::parse_with_options(&source.text, options()).map_err(malformed)?;
+        let mut tree =
+            Tree { nodes: Vec::new(), warnings: Vec::new(), has_doctype: text[..root].contains("<!DOCTYPE") };
+        tree.push(document.root(), None, &source);
+        match tree.nodes.iter().flat_map(|item| &item.declarations).find(|(_, uri)| !is_uri(uri)).cloned() {
+            Some((_, uri)) => Err(invalid().with_detail(format!("The namespace '{uri}' is not a valid URI."))),
+            None => Ok(tree),
+        }
     }
 
-    fn push(&mut self, node: Node<'_, '_>, parent: Option<usize>, source: &str) {
-        let (at, text) = (self.nodes.len(), node.text().unwrap_or_default());
+    fn push(&mut self, node: Node<'_, '_>, parent: Option<usize>, marked: &MarkedSource) {
+        let (at, text, source) = (self.nodes.len(), node.text().unwrap_or_default(), marked.text.as_str());
+        let section = marked.sections.get(&node.range().start).filter(|_| node.is_pi());
         let (kind, name, value) = match (node.node_type(), node.pi()) {
+            _ if let Some(content) = section => (Kind::Text, "", content.as_str()),
             (_, Some(instruction)) => (Kind::Instruction, instruction.target, instruction.value.unwrap_or_default()),
             (NodeType::Element, _) => {
                 let tag = source.get(node.range().start + 1..).unwrap_or_default();
@@ -83,9 +164,14 @@ impl Tree {
             node.parent().and_then(|parent| parent.lookup_namespace_uri(own.name())) != Some(own.uri())
         };
         let declared = node.namespaces().filter(is_new);
-        let declarations = declared.map(|own| (own.name().unwrap_or_default().into(), own.uri().into())).collect();
+        let declarations: Vec<(String, String)> =
+            declared.map(|own| (own.name().unwrap_or_default().into(), own.uri().into())).collect();
         let namespace = node.tag_name().namespace().unwrap_or_default().into();
-        self.nodes.push(Item { kind, parent, end: 0, name: name.into(), namespace, value: value.into(), declarations });
+        let relative =
+            declarations.iter().find(|(prefix, uri)| prefix.is_empty() && !uri.is_empty() && !uri.contains(':'));
+        self.warnings.extend(relative.and_then(|(_, uri)| relative_uri_warning(source, node.range().start, uri)));
+        let (name, value, is_cdata) = (name.to_owned(), value.to_owned(), section.is_some());
+        self.nodes.push(Item { kind, parent, end: 0, name, namespace, value, is_cdata, declarations });
         for attribute in node.attributes() {
             self.nodes.push(Item {
                 kind: Kind::Attribute,
@@ -94,10 +180,11 @@ impl Tree {
                 name: source.get(attribute.range_qname()).unwrap_or(attribute.name()).into(),
                 namespace: attribute.namespace().unwrap_or_default().into(),
                 value: attribute.value().into(),
+                is_cdata: false,
                 declarations: Vec::new(),
             });
         }
-        node.children().for_each(|child| self.push(child, Some(at), source));
+        node.children().for_each(|child| self.push(child, Some(at), marked));
         self.nodes[at].end = self.nodes.len();
     }
 
@@ -121,7 +208,10 @@ impl Tree {
 
     /// Returns a node as an `xml` value. An element also declares the namespaces that it takes from its ancestors.
     pub fn markup(&self, node: usize) -> Result<String> {
-        if matches!(self.nodes[node].kind, Kind::Attribute | Kind::Text) {
+        if node == Self::ROOT && self.has_doctype {
+            return Err(not_yet("the root of a document with a DTD as the result of XPath"));
+        }
+        if matches!(self.nodes[node].kind, Kind::Attribute | Kind::Text) && !self.nodes[node].is_cdata {
             return Ok(rupg_types::escape_xml(&self.nodes[node].value));
         }
         let mut inherited = Vec::new();
@@ -144,11 +234,13 @@ impl Tree {
     }
 
     fn write(&self, node: usize, inherited: &[(&str, &str)], out: &mut String) {
-        let Item { kind, name, value, declarations, .. } = &self.nodes[node];
+        let Item { kind, name, value, is_cdata, declarations, .. } = &self.nodes[node];
         let escaped = |text: &str| rupg_types::escape_xml(text).replace("&#x0d;", "&#13;");
         let attribute = |name: &str, value: &str| {
             let value = escaped(value).replace('"', "&quot;").replace('\n', "&#10;").replace('\t', "&#9;");
-            format!(" {name}=\"{value}\"")
+            let ascii =
+                |sign: char| if sign.is_ascii() { sign.to_string() } else { format!("&#x{:X};", u32::from(sign)) };
+            format!(" {name}=\"{}\"", String::from_iter(value.chars().map(ascii)))
         };
         match kind {
             Kind::Root => self.members(node).for_each(|child| {
@@ -156,6 +248,7 @@ impl Tree {
                 out.push('\n');
             }),
             Kind::Attribute => out.push_str(&attribute(name, value)),
+            Kind::Text if *is_cdata => _ = write!(out, "<![CDATA[{}]]>", value.replace("]]>", "]]]]><![CDATA[>")),
             Kind::Text => out.push_str(&escaped(value)),
             Kind::Comment => _ = write!(out, "<!--{value}-->"),
             Kind::Instruction => _ = write!(out, "<?{name}{}{value}?>", if value.is_empty() { "" } else { " " }),

@@ -13,14 +13,15 @@ mod syntax;
 pub(crate) mod table;
 
 use rupg_common::{Error, Result, SqlState};
+use rupg_func::Call;
 use rupg_types::{Array, Value, escape_xml};
 
 use document::Tree;
 use library::{Focus, Object};
 
 /// Implements `xpath(path, xml [, namespaces])`, which returns `xml[]`.
-pub(crate) fn values(arguments: &[Value]) -> Result<Value> {
-    let Some((tree, result)) = run(arguments)? else { return Ok(Value::Null) };
+pub(crate) fn values(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let Some((tree, result)) = run(call, arguments)? else { return Ok(Value::Null) };
     let texts = match result {
         Object::Nodes(nodes) => nodes.into_iter().map(|node| tree.markup(node)).collect::<Result<_>>()?,
         Object::Number(number) => {
@@ -34,13 +35,13 @@ pub(crate) fn values(arguments: &[Value]) -> Result<Value> {
 }
 
 /// Implements `xpath_exists` and `XMLEXISTS`. As in PostgreSQL, any result but an empty node-set counts as true.
-pub(crate) fn exists(arguments: &[Value]) -> Result<Value> {
+pub(crate) fn exists(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let is_found = |(_, result): (Tree, Object)| Value::Bool(!matches!(result, Object::Nodes(all) if all.is_empty()));
-    Ok(run(arguments)?.map_or(Value::Null, is_found))
+    Ok(run(call, arguments)?.map_or(Value::Null, is_found))
 }
 
 /// Evaluates a path at the root of a document. Returns `None` if an argument is NULL.
-fn run(arguments: &[Value]) -> Result<Option<(Tree, Object)>> {
+fn run(call: &Call<'_>, arguments: &[Value]) -> Result<Option<(Tree, Object)>> {
     let (path, text, namespaces) = match arguments {
         [Value::Text(path), Value::Text(text)] => (path, text, Vec::new()),
         [Value::Text(path), Value::Text(text), Value::Array(pairs)] => (path, text, namespaces(pairs)?),
@@ -50,6 +51,7 @@ fn run(arguments: &[Value]) -> Result<Option<(Tree, Object)>> {
         return Err(Error::new(SqlState::DATA_EXCEPTION, "empty XPath expression"));
     }
     let tree = Tree::parse(text)?;
+    tree.warnings.iter().for_each(|warning| call.session.warn(Error::new(SqlState::WARNING, warning.as_str())));
     let result =
         Focus { tree: &tree, node: Tree::ROOT, position: 1, size: 1 }.evaluate(&syntax::parse(path, &namespaces)?)?;
     Ok(Some((tree, result)))

@@ -56,7 +56,7 @@ impl Host for Call<'_, '_> {
         let now = runtime.host().value_settings();
         extra_check(name, now.as_ref().map_or(&runtime.facts.extensions, |now| &now.extensions))
     }
-    fn notify(&self, level: plpgsql::Level, report: Report) {
+    fn notify(&self, level: plpgsql::Level, report: Report) -> Result<()> {
         let level = match level {
             plpgsql::Level::Debug => Level::Debug,
             plpgsql::Level::Log => Level::Log,
@@ -64,7 +64,8 @@ impl Host for Call<'_, '_> {
             plpgsql::Level::Notice => Level::Notice,
             plpgsql::Level::Warning => Level::Warning,
         };
-        self.frame.runtime().host().notice(error_of(report).with_level(level));
+        let (host, notice) = (self.frame.runtime().host(), error_of(report).with_level(level));
+        host.check_notice(&notice).map(|()| host.notice(notice))
     }
 
     fn read(&self, variable: VariableId) -> Typed {

@@ -1,0 +1,83 @@
+//! Checks of a value that a client has sent. The rupg library's input functions accept more than PostgreSQL 15's.
+
+use std::sync::OnceLock;
+
+use rupg_analyze::types;
+use rupg_common::{Error, Result, SqlState};
+use rupg_pgcatalog::builtin;
+use rupg_types::{Interval, Snapshot, Value, oid};
+
+use crate::parse::parsed::not_yet;
+
+static IS_UNCOMMITTED_LABEL: OnceLock<fn(u32) -> bool> = OnceLock::new();
+
+/// Installs the test of whether the calling session's open transaction has added the enum label with this oid.
+pub fn set_uncommitted_label_test(test: fn(u32) -> bool) {
+    IS_UNCOMMITTED_LABEL.get_or_init(|| test);
+}
+
+/// Returns `value`, which was parsed from `text` as the type `of`. Fails as [`check`] does, and with 22P02 for an array
+/// of empty arrays, or for a snapshot with an invalid transaction id.
+pub(crate) fn checked(of: u32, text: &str, value: Value) -> Result<Value> {
+    let invalid = |message: String| Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message);
+    match &value {
+        Value::Array(array) if array.values.is_empty() && text.matches('{').count() > 1 => {
+            Err(invalid(format!("malformed array literal: \"{text}\"")).with_detail("Unexpected \"}\" character."))
+        }
+        Value::Bytea(bytes) if matches!(of, oid::PG_SNAPSHOT | oid::TXID_SNAPSHOT) && has_invalid_bound(bytes) => {
+            Err(invalid(format!("invalid input syntax for type pg_snapshot: \"{text}\"")))
+        }
+        _ => check(of, &value).map(|()| value),
+    }
+}
+
+/// Returns whether `xmin` or `xmax` of a snapshot is invalid, because its low 32 bits are zero.
+fn has_invalid_bound(snapshot: &[u8]) -> bool {
+    Snapshot::from_bytes(snapshot).is_some_and(|snapshot| snapshot.xmin as u32 == 0 || snapshot.xmax as u32 == 0)
+}
+
+/// Checks a value and the values inside it. Fails with 55P04 for an enum label that is not committed yet. Fails with
+/// 0A000 for the two intervals that the rupg library treats as infinite.
+pub(crate) fn check(of: u32, value: &Value) -> Result<()> {
+    match value {
+        Value::Oid(label) if IS_UNCOMMITTED_LABEL.get().is_some_and(|test| test(*label)) => {
+            let of = types::base(of);
+            let found = builtin::enum_labels(of).and_then(|all| all.iter().find(|(own, _)| own == label));
+            found.map_or(Ok(()), |(_, name)| {
+                let message = format!("unsafe use of new value \"{name}\" of enum type {}", types::name(of));
+                Err(Error::new(SqlState::UNSAFE_NEW_ENUM_VALUE_USAGE, message)
+                    .with_hint("New enum values must be committed before they can be used."))
+            })
+        }
+        Value::Interval(span) if *span == Interval::INFINITY || *span == Interval::NEGATIVE_INFINITY => {
+            Err(not_yet("an interval with every field at its limit"))
+        }
+        Value::Array(array) => {
+            let element = types::element(types::base(of));
+            array.values.iter().flatten().try_for_each(|item| check(element, item))
+        }
+        Value::Record(row) => row.types.iter().zip(&row.values).try_for_each(|(of, field)| check(*of, field)),
+        Value::Range(range) => {
+            let subtype = types::range_subtype(types::base(of));
+            check(subtype, &range.lower).and_then(|()| check(subtype, &range.upper))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Reads a transaction or command id as C's `strtoul` does: in the base that its prefix gives, up to the first
+/// character that is no digit.
+pub(crate) fn leading_integer(text: &str) -> u64 {
+    let text = text.trim_ascii_start();
+    let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let (base, digits) = match digits.as_bytes() {
+        [b'0', b'x' | b'X', ..] => (16, &digits[2..]),
+        [b'0', ..] => (8, digits),
+        _ => (10, digits),
+    };
+    let add = |sum: u64, digit: u32| sum.checked_mul(base.into())?.checked_add(digit.into());
+    match digits.chars().map_while(|digit| digit.to_digit(base)).try_fold(0, add) {
+        Some(number) if text.starts_with('-') => number.wrapping_neg(),
+        number => number.unwrap_or(u64::MAX),
+    }
+}
