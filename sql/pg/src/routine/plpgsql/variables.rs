@@ -411,7 +411,7 @@ impl Call<'_, '_> {
             return Err(error_of(report));
         }
         let report = report.with(Item::Stack, plpgsql::call_stack());
-        (0..targets.saturating_sub(columns).max(1)).for_each(|_| self.notify(Level::Warning, report.clone()));
+        (0..targets.saturating_sub(columns).max(1)).try_for_each(|_| self.notify(Level::Warning, report.clone()))?;
         Ok(())
     }
 
