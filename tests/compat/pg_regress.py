@@ -5,6 +5,7 @@
 The default is PostgreSQL's schedule without the files in pg_regress_omitted.txt; `all` runs those too. Each server runs test_setup
 and then the files in one database, so a file that needs another's objects must be named after it. Prints how many statements agree,
 and how the others differ. Row order is ignored without ORDER BY. EXPLAIN, C functions and psql's own commands run but are not compared.
+Fails if a statement's rows differ and pg_regress_explained.txt does not say why, or if less than 95 % of the default schedule agrees.
 
 The files come from Debian's source package of PostgreSQL 15, or from --sources. The sources and PostgreSQL's answers are cached.
 """
@@ -19,6 +20,7 @@ import pathlib
 import re
 import shutil
 import subprocess
+import sys
 import tempfile
 import time
 
@@ -28,6 +30,7 @@ from tests.harness.servers import FlareDB, Postgres
 
 REGRESS = "src/test/regress"
 DATABASE = "regression"
+LEAST_AGREEMENT = 0.95
 USER_CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache")
 CACHE = pathlib.Path(os.environ.get("FLAREDB_CACHE_DIR") or USER_CACHE / "flaredb")
 # A message below the level of an error, with the lines that continue it.
@@ -39,6 +42,7 @@ CREATED = re.compile(r"\bcreate\s+(?:\w+\s+){0,3}?(?:table|view|index|sequence|f
 KINDS = {
     "value": "both succeed, with other rows: a silent difference",
     "sequel": "the same, but after a statement that names the same object failed on one server only",
+    "listed": "the same, for a reason in pg_regress_explained.txt",
     "order": "both succeed, with the same rows in another order",
     "accepted": "only PostgreSQL fails",
     "internal": "XX000, or no answer",
@@ -67,13 +71,18 @@ def cached_sources(folder):
     return cached
 
 
+def listed(name):
+    """Returns the fields of each entry in the list `name` beside this program."""
+    lines = pathlib.Path(__file__).with_name(name).read_text().splitlines()
+    return [[field.strip() for field in line.split("|")] for line in lines if line and not line.startswith("#")]
+
+
 def selected(tests, files):
     """Returns the names of the files to run, in their order."""
     if files not in ([], ["all"]):
         return ["test_setup", *files]
     schedule = [name for line in (tests / "parallel_schedule").read_text().splitlines() if line.startswith("test: ") for name in line[6:].split()]
-    lines = pathlib.Path(__file__).with_name("pg_regress_omitted.txt").read_text().splitlines()
-    omitted = {line.split("|")[0].strip() for line in lines if not line.startswith("#")}
+    omitted = {name for name, *_ in listed("pg_regress_omitted.txt")}
     return [name for name in schedule if files or name not in omitted]
 
 
@@ -113,8 +122,8 @@ def kind(statement, ours, theirs):
     return "message" if agrees(statement, *rows) else "order" if agrees("", *rows) else "value"
 
 
-def compare(script, ours, theirs):
-    """Returns how many statements were compared, and the number and kind of each one that differs."""
+def compare(script, ours, theirs, explained):
+    """Returns how many statements were compared, and the number and kind of each one that differs. The rows of those in `explained` may."""
     counted = [(at, statement) for at, statement in enumerate(script.statements) if statement is not None and at in theirs]
     text = re.sub(r"--.*", "", "".join(script.out).lower())
     plan_functions = {match.group(1) for match in map(PLAN_FUNCTION.search, text.split("\\echo ~~")) if match}
@@ -123,7 +132,9 @@ def compare(script, ours, theirs):
         if at in ours and agrees(statement, ours[at].text, theirs[at].text):
             continue
         label, words = kind(statement, ours.get(at), theirs[at]), re.findall(r"\w+", re.sub(r"--.*", "", statement.lower()))
-        if label == "value":
+        if label == "value" and at in explained:
+            label = "listed"
+        elif label == "value":
             label = "plan" if plan_functions.intersection(words) else "sequel" if diverged.intersection(words) else label
         elif at in ours and ours[at].failed() != theirs[at].failed() and words[:1] != ["select"]:
             diverged.update(created.intersection(words))
@@ -143,12 +154,15 @@ def line(name, total, kinds, seconds):
 
 
 def report(names, scripts, results, options):
-    """Prints a line for each file as its pair of answers arrives in `results`, and then the sums."""
+    """Prints a line for each file as its pair of answers arrives in `results`, and then the sums. Returns whether the run passes."""
+    explained = collections.defaultdict(set)
+    for name, numbers, *_ in listed("pg_regress_explained.txt"):
+        explained[name].update(map(int, numbers.split()))
     print(f"{'':<46}{''.join(f'{label:>9}' for label in KINDS)}  seconds")
     reasons, kinds, total = collections.Counter(), collections.Counter(), 0
     start = last = time.monotonic()
     for name, script, (ours, theirs) in zip(names, scripts, results):
-        count, differences = compare(script, ours, theirs)
+        count, differences = compare(script, ours, theirs, explained[name])
         found = collections.Counter(label for _, label in differences)
         reasons.update(reason(ours.get(at), theirs[at]) for at, label in differences if label in ("internal", "refused", "error"))
         kinds, total = kinds + found, total + count
@@ -164,6 +178,7 @@ def report(names, scripts, results, options):
     print()
     for why, count in reasons.most_common(options.reasons):
         print(f"{count:>6}  {why}")
+    return not kinds["value"] and (bool(options.files) or 1 - kinds.total() / total >= LEAST_AGREEMENT)
 
 
 def main():
@@ -178,7 +193,8 @@ def main():
         scripts = [Script(tests / "sql" / f"{name}.sql") for name in names]
         theirs = expected(scripts, folder)
         with contextlib.closing(run(FlareDB(folder / "flaredb", pinned=False, count=1), scripts, folder)) as ours:
-            report(names, scripts, zip(ours, theirs), options)
+            passed = report(names, scripts, zip(ours, theirs), options)
+    sys.exit(not passed)
 
 
 if __name__ == "__main__":
