@@ -2,7 +2,7 @@
 
 use pg::{
     ObjectKind,
-    collation::{Definition, KEY_VERSION, Provider, predefined},
+    collation::{CollationDefinition, KEY_VERSION, LocaleProvider, predefined},
 };
 
 use super::table::{SystemTable, int4, oid, text, truth};
@@ -32,7 +32,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 }
 
 /// Adds the row of a collation, given its oid, its name and its schema's oid. Only "default" has no definition.
-fn push(rows: &mut SystemTable, (own, name, schema): (u32, &str, u32), definition: Option<&Definition>) {
+fn push(rows: &mut SystemTable, (own, name, schema): (u32, &str, u32), definition: Option<&CollationDefinition>) {
     rows.push(&[
         ("oid", oid(own)),
         ("collname", text(name)),
@@ -45,12 +45,12 @@ fn push(rows: &mut SystemTable, (own, name, schema): (u32, &str, u32), definitio
     let Some(definition) = definition else { return };
     let locale = || text(&definition.locale);
     match definition.provider {
-        Provider::Icu => rows.amend(&[("collprovider", text("i")), ("colliculocale", locale())]),
-        Provider::Libc => {
+        LocaleProvider::Icu => rows.amend(&[("collprovider", text("i")), ("colliculocale", locale())]),
+        LocaleProvider::Libc => {
             rows.amend(&[("collprovider", text("c")), ("collcollate", locale()), ("collctype", locale())])
         }
     }
-    if definition.provider == Provider::Libc && ![oids::C_COLLATION, oids::POSIX_COLLATION].contains(&own) {
+    if definition.provider == LocaleProvider::Libc && ![oids::C_COLLATION, oids::POSIX_COLLATION].contains(&own) {
         rows.amend(&[("collencoding", int4(super::functions::UTF8_ENCODING as i32))]);
     }
     rows.amend(&[("collversion", version(!definition.is_bytewise()))]);

@@ -8,7 +8,7 @@ use rupg_sql::nodes::{CreateRangeStmt, DefineStmt, DropStmt, Node, ObjectType};
 use crate::{
     Address, AnalyzerCatalog, DefinitionOutcome, Object, ObjectKind, SessionSnapshot,
     catalog::collations::{UserCollation, not_collatable},
-    collation::{Collation, Collator, DEFAULT, Definition, Provider, ViewColumn, predefined},
+    collation::{Collation, CollationDefinition, Collator, DEFAULT, LocaleProvider, ViewColumn, predefined},
     ddl::policy::words,
     functions::collations,
     oids::{self, object_of},
@@ -34,7 +34,7 @@ fn literal(text: &str) -> String {
 }
 
 /// Reads the options of CREATE COLLATION, other than FROM.
-fn definition_in(create: &DefineStmt) -> Result<Definition> {
+fn definition_in(create: &DefineStmt) -> Result<CollationDefinition> {
     const OPTIONS: [&str; 6] = ["provider", "locale", "lc_collate", "lc_ctype", "deterministic", "version"];
     let mut values: [Option<String>; 6] = Default::default();
     for node in create.definition.iter().flatten() {
@@ -63,7 +63,8 @@ fn definition_in(create: &DefineStmt) -> Result<Definition> {
             .with_detail("LOCALE cannot be specified together with LC_COLLATE or LC_CTYPE."));
     }
     let name = provider.unwrap_or_else(|| "libc".to_owned());
-    let provider = Provider::named(&name).ok_or_else(|| invalid(format!("unrecognized collation provider: {name}")))?;
+    let provider =
+        LocaleProvider::named(&name).ok_or_else(|| invalid(format!("unrecognized collation provider: {name}")))?;
     let is_deterministic = match deterministic.map(|value| value.to_ascii_lowercase()).as_deref() {
         None | Some("true" | "on" | "1") => true,
         Some("false" | "off" | "0") => false,
@@ -71,17 +72,17 @@ fn definition_in(create: &DefineStmt) -> Result<Definition> {
     };
     let locale = match (locale, provider, collate, ctype) {
         (Some(locale), ..) => locale,
-        (_, Provider::Icu, ..) => return Err(invalid("parameter \"locale\" must be specified")),
+        (_, LocaleProvider::Icu, ..) => return Err(invalid("parameter \"locale\" must be specified")),
         (_, _, None, _) => return Err(invalid("parameter \"lc_collate\" must be specified")),
         (.., None) => return Err(invalid("parameter \"lc_ctype\" must be specified")),
         (_, _, Some(collate), Some(ctype)) if collate == ctype => collate,
         _ => return Err(not_yet("a collation with different LC_COLLATE and LC_CTYPE")),
     };
-    if !is_deterministic && provider != Provider::Icu {
+    if !is_deterministic && provider != LocaleProvider::Icu {
         let message = "nondeterministic collations not supported with this provider";
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
-    Ok(Definition { provider, locale, is_deterministic })
+    Ok(CollationDefinition { provider, locale, is_deterministic })
 }
 
 impl AnalyzerCatalog {
@@ -194,7 +195,7 @@ impl AnalyzerCatalog {
     pub fn collation_statements(&self, id: u32) -> Vec<String> {
         let oid = oids::oid_of_relation(id);
         let Some(own) = self.collations.objects.get(&oid) else { return Vec::new() };
-        let (name, Definition { provider, locale, is_deterministic }) =
+        let (name, CollationDefinition { provider, locale, is_deterministic }) =
             (qualified(&own.schema, &own.name), &own.definition);
         let options = format!("provider = {}, locale = {}", provider.name(), literal(locale));
         let comment = self.catalog().description(ObjRef::new(PG_COLLATION, oid));
@@ -346,7 +347,7 @@ impl AnalyzerCatalog {
             let message = format!("could not determine which collation to use for view column \"{}\"", column.name);
             return Err(collations::runtime::indeterminate(message));
         }
-        let column = |(own, target): (&collations::Derived, &rupg_analyze::Target)| ViewColumn {
+        let column = |(own, target): (&collations::ExprCollation, &rupg_analyze::Target)| ViewColumn {
             collation: own.collation().map(|own| own.oid),
             type_mod: target.expr.typmod,
         };

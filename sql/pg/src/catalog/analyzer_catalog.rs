@@ -38,7 +38,7 @@ pub struct AnalyzerCatalog {
     /// analysed against this copy, so that the growing catalog need not be cloned for each table.
     before_tables: Option<Arc<AnalyzerCatalog>>,
     /// The collations of the database, of columns and of domains, and the user-defined ones.
-    pub(crate) collations: super::collations::Collations,
+    pub(crate) collations: super::collations::CollationCatalog,
 }
 
 /// A column of a new table.

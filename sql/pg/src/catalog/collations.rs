@@ -9,7 +9,7 @@ use rupg_common::{Error, Result, SqlState};
 use crate::{
     AnalyzerCatalog,
     catalog::aliases,
-    collation::{self, Collation, Collator, Definition, predefined},
+    collation::{self, Collation, CollationDefinition, Collator, predefined},
     extensions::base_type,
     oids::{object_of, oid_of},
     parse::{
@@ -23,13 +23,13 @@ use crate::{
 pub(crate) struct UserCollation {
     pub schema: String,
     pub name: String,
-    pub definition: Definition,
+    pub definition: CollationDefinition,
     pub collation: Collation,
 }
 
 /// What an analyser catalog knows about collations.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Collations {
+pub(crate) struct CollationCatalog {
     /// The collation of the database.
     pub default: Collation,
     /// The user-defined collations, by oid.
@@ -90,7 +90,7 @@ impl AnalyzerCatalog {
     }
 
     /// Returns the definition of a collation other than "default".
-    pub fn collation_definition(&self, oid: u32) -> Option<&Definition> {
+    pub fn collation_definition(&self, oid: u32) -> Option<&CollationDefinition> {
         let own = self.collations.objects.get(&oid).map(|own| &own.definition);
         own.or_else(|| predefined().iter().find(|own| own.oid == oid).map(|own| &own.definition))
     }

@@ -2,12 +2,12 @@
 
 use rupg_common::Result;
 
-use super::{Collator, Provider};
+use super::{Collator, LocaleProvider};
 use crate::parse::parsed::not_yet;
 
 impl Collator {
     fn is_icu(self) -> bool {
-        self.definition().is_some_and(|own| own.provider == Provider::Icu)
+        self.definition().is_some_and(|own| own.provider == LocaleProvider::Icu)
     }
 
     fn language(self) -> &'static str {

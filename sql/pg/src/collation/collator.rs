@@ -9,7 +9,7 @@ use std::{
 use icu_collator::CollatorBorrowed;
 use rupg_common::{Error, Result, SqlState};
 
-use super::{Definition, Provider};
+use super::{CollationDefinition, LocaleProvider};
 
 /// The version of the keys that this build computes. It must change with the versions of `icu_collator` and its data,
 /// with the options that a locale is translated to, and with `punctuation_level`. Indexes record it.
@@ -19,22 +19,22 @@ pub const KEY_VERSION: &str = "icu4x-2.4.1";
 const MAX_COLLATORS: usize = 100_000;
 
 /// All collators that this process has used, indexed by their ids. Like row types, they are never freed.
-static COLLATORS: RwLock<Vec<&'static Entry>> = RwLock::new(Vec::new());
+static COLLATORS: RwLock<Vec<&'static CollatorEntry>> = RwLock::new(Vec::new());
 
-struct Entry {
+struct CollatorEntry {
     id: u32,
-    rules: Rules,
+    rules: CollatorRules,
 }
 
-enum Rules {
-    Locale(Definition, Box<CollatorBorrowed<'static>>),
+enum CollatorRules {
+    Locale(CollationDefinition, Box<CollatorBorrowed<'static>>),
     /// The collators of the fields of a row.
     Fields(Vec<Option<Collator>>),
 }
 
 /// The order of texts in a locale, or of rows that have such texts as fields. Equal definitions give equal collators.
 #[derive(Clone, Copy)]
-pub struct Collator(&'static Entry);
+pub struct Collator(&'static CollatorEntry);
 
 impl PartialEq for Collator {
     fn eq(&self, other: &Self) -> bool {
@@ -47,8 +47,8 @@ impl Eq for Collator {}
 impl fmt::Debug for Collator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0.rules {
-            Rules::Locale(definition, _) => write!(f, "{definition}"),
-            Rules::Fields(fields) => fields.fmt(f),
+            CollatorRules::Locale(definition, _) => write!(f, "{definition}"),
+            CollatorRules::Fields(fields) => fields.fmt(f),
         }
     }
 }
@@ -56,41 +56,43 @@ impl fmt::Debug for Collator {
 impl Collator {
     /// Returns the collator of a definition that is not bytewise. Fails with 22023 for an invalid locale, with
     /// 0A000 for an unsupported option, and with 54000 if the process has too many collators.
-    pub fn new(definition: &Definition) -> Result<Self> {
-        let is_it = |rules: &Rules| matches!(rules, Rules::Locale(known, _) if known == definition);
+    pub fn new(definition: &CollationDefinition) -> Result<Self> {
+        let is_it = |rules: &CollatorRules| matches!(rules, CollatorRules::Locale(known, _) if known == definition);
         match Self::find(is_it) {
             Some(known) => Ok(known),
             None if Self::by_id(MAX_COLLATORS as u32).is_some() => {
                 Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many different collations are in use"))
             }
-            None => Ok(Self::add(is_it, Rules::Locale(definition.clone(), Box::new(definition.open()?)))),
+            None => Ok(Self::add(is_it, CollatorRules::Locale(definition.clone(), Box::new(definition.open()?)))),
         }
     }
 
     /// Returns the collator of a definition in its stored form; see [`Collator::stored`].
     pub fn of_stored(stored: &str) -> Result<Self> {
-        Self::new(&Definition::parse(stored).ok_or_else(|| Error::internal(format!("no collation: {stored}")))?)
+        Self::new(
+            &CollationDefinition::parse(stored).ok_or_else(|| Error::internal(format!("no collation: {stored}")))?,
+        )
     }
 
     /// Returns the collator of rows whose fields have these collators, or `None` if no field has one.
     pub(crate) fn of_fields(fields: &[Option<Collator>]) -> Option<Self> {
         fields.iter().flatten().next()?;
-        let is_it = |rules: &Rules| matches!(rules, Rules::Fields(known) if known == fields);
-        Some(Self::find(is_it).unwrap_or_else(|| Self::add(is_it, Rules::Fields(fields.to_vec()))))
+        let is_it = |rules: &CollatorRules| matches!(rules, CollatorRules::Fields(known) if known == fields);
+        Some(Self::find(is_it).unwrap_or_else(|| Self::add(is_it, CollatorRules::Fields(fields.to_vec()))))
     }
 
-    fn find(is_it: impl Fn(&Rules) -> bool) -> Option<Self> {
+    fn find(is_it: impl Fn(&CollatorRules) -> bool) -> Option<Self> {
         let all = COLLATORS.read().unwrap_or_else(PoisonError::into_inner);
         all.iter().copied().find(|entry| is_it(&entry.rules)).map(Collator)
     }
 
     /// Registers a collator, unless another thread has just done so.
-    fn add(is_it: impl Fn(&Rules) -> bool, rules: Rules) -> Self {
+    fn add(is_it: impl Fn(&CollatorRules) -> bool, rules: CollatorRules) -> Self {
         let mut all = COLLATORS.write().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = all.iter().copied().find(|entry| is_it(&entry.rules)) {
             return Collator(known);
         }
-        let entry: &'static Entry = Box::leak(Box::new(Entry { id: all.len() as u32, rules }));
+        let entry: &'static CollatorEntry = Box::leak(Box::new(CollatorEntry { id: all.len() as u32, rules }));
         all.push(entry);
         Collator(entry)
     }
@@ -113,16 +115,16 @@ impl Collator {
     /// For the collator of a row, returns those of its fields.
     pub(super) fn fields(self) -> Option<&'static [Option<Collator>]> {
         match &self.0.rules {
-            Rules::Locale(..) => None,
-            Rules::Fields(fields) => Some(fields),
+            CollatorRules::Locale(..) => None,
+            CollatorRules::Fields(fields) => Some(fields),
         }
     }
 
     /// The definition of the collation. `None` for the collator of a row.
-    pub fn definition(self) -> Option<&'static Definition> {
+    pub fn definition(self) -> Option<&'static CollationDefinition> {
         match &self.0.rules {
-            Rules::Locale(definition, _) => Some(definition),
-            Rules::Fields(_) => None,
+            CollatorRules::Locale(definition, _) => Some(definition),
+            CollatorRules::Fields(_) => None,
         }
     }
 
@@ -134,17 +136,17 @@ impl Collator {
     /// Returns false if texts with different bytes may be equal.
     pub fn is_deterministic(self) -> bool {
         match &self.0.rules {
-            Rules::Locale(definition, _) => definition.is_deterministic,
-            Rules::Fields(fields) => fields.iter().flatten().all(|field| field.is_deterministic()),
+            CollatorRules::Locale(definition, _) => definition.is_deterministic,
+            CollatorRules::Fields(fields) => fields.iter().flatten().all(|field| field.is_deterministic()),
         }
     }
 
     /// Returns bytes that compare as the text does in the locale. None of them is zero.
     pub(crate) fn sort_key(self, text: &str) -> Vec<u8> {
         let mut key = Vec::with_capacity(3 * text.len() + 16);
-        if let Rules::Locale(definition, collator) = &self.0.rules {
+        if let CollatorRules::Locale(definition, collator) = &self.0.rules {
             let Ok(()) = collator.write_sort_key_to(text, &mut key);
-            if definition.provider == Provider::Libc {
+            if definition.provider == LocaleProvider::Libc {
                 punctuation_level(text, &mut key);
             }
         }
@@ -212,7 +214,7 @@ mod tests {
     /// The order is that of `strcoll` in the GNU C library 2.36.
     #[test]
     fn a_libc_locale_looks_at_punctuation_last() {
-        let collator = Collator::new(&Definition::new(Provider::Libc, "en_US.UTF-8")).unwrap();
+        let collator = Collator::new(&CollationDefinition::new(LocaleProvider::Libc, "en_US.UTF-8")).unwrap();
         let texts = ["", "$b", "1-1", "11", "a", "A", " ab", "a b", "a-b", "a_b", "a’b", "ab", "ab.", "aB", "äb", "_z"];
         for pair in texts.windows(2) {
             assert!(collator.key(pair[0]) < collator.key(pair[1]), "{pair:?}");
@@ -223,7 +225,7 @@ mod tests {
 
     #[test]
     fn a_deterministic_key_contains_its_text() {
-        let collator = Collator::new(&Definition::new(Provider::Libc, "en_US.UTF-8")).unwrap();
+        let collator = Collator::new(&CollationDefinition::new(LocaleProvider::Libc, "en_US.UTF-8")).unwrap();
         for text in ["", "Zoë", "a b"] {
             assert_eq!(Collator::text_in(&collator.key(text)), Some(text.as_bytes()));
         }
@@ -240,7 +242,7 @@ mod tests {
     #[test]
     fn options_that_the_library_ignores_are_refused() {
         for locale in ["und-u-kr-latn-digit", "sv-u-kb-true", "en-US-u-va-posix", "en-US-POSIX", "de-u-co-search"] {
-            let error = Collator::new(&Definition::new(Provider::Icu, locale)).unwrap_err();
+            let error = Collator::new(&CollationDefinition::new(LocaleProvider::Icu, locale)).unwrap_err();
             assert_eq!(error.state().as_str(), "0A000", "{locale}");
         }
     }

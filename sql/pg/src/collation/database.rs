@@ -2,7 +2,7 @@
 
 use rupg_common::{Error, Result, SqlState};
 
-use super::{Collation, DEFAULT, Definition, Provider};
+use super::{Collation, CollationDefinition, DEFAULT, LocaleProvider};
 use crate::parse::parsed::not_yet;
 
 /// The locale of a database, as `pg_database` shows it.
@@ -39,10 +39,10 @@ impl DatabaseLocale {
     /// Returns the collation "default". The locale must have passed [`DatabaseLocale::check`].
     pub fn collation(&self) -> Result<Collation> {
         if let Some(locale) = &self.icu {
-            return Collation::new(DEFAULT, &Definition::new(Provider::Icu, locale));
+            return Collation::new(DEFAULT, &CollationDefinition::new(LocaleProvider::Icu, locale));
         }
-        let order = Collation::new(DEFAULT, &Definition::new(Provider::Libc, &self.collate))?;
-        Ok(Collation { is_ascii: Definition::new(Provider::Libc, &self.ctype).is_ascii(), ..order })
+        let order = Collation::new(DEFAULT, &CollationDefinition::new(LocaleProvider::Libc, &self.collate))?;
+        Ok(Collation { is_ascii: CollationDefinition::new(LocaleProvider::Libc, &self.ctype).is_ascii(), ..order })
     }
 
     /// Fails with 42809 for an unknown name of the C library, with 22023 for an invalid one of ICU, and with 0A000 for
@@ -50,7 +50,8 @@ impl DatabaseLocale {
     pub fn check(&self) -> Result<()> {
         let is_turkic = |name: &String| {
             let invalid = |_| Error::new(SqlState::WRONG_OBJECT_TYPE, format!("invalid locale name: \"{name}\""));
-            let collation = Collation::new(DEFAULT, &Definition::new(Provider::Libc, name)).map_err(invalid)?;
+            let collation =
+                Collation::new(DEFAULT, &CollationDefinition::new(LocaleProvider::Libc, name)).map_err(invalid)?;
             Ok::<_, Error>(collation.collator.is_some_and(|own| own.is_turkic()))
         };
         if is_turkic(&self.collate)? != is_turkic(&self.ctype)? && self.icu.is_none() {

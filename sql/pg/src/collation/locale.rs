@@ -38,7 +38,7 @@ const OLD_SPELLINGS: [(&str, &str); 19] = [
 
 /// The library whose locale names a collation uses (`pg_collation.collprovider`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Provider {
+pub enum LocaleProvider {
     /// Names of the C library, such as `en_US.UTF-8`. ICU's rules for the language stand in for that library's own.
     Libc,
     /// Language tags of ICU, such as `de-u-co-phonebk`.
@@ -48,49 +48,52 @@ pub enum Provider {
 /// What CREATE COLLATION or CREATE DATABASE says about a collation. It is displayed in its stored form, such as
 /// `icu:nondeterministic:und-u-ks-level2`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Definition {
+pub struct CollationDefinition {
     /// How to read `locale`.
-    pub provider: Provider,
+    pub provider: LocaleProvider,
     /// The name of the locale, as written.
     pub locale: String,
     /// Whether texts that the locale takes for equal are ordered by their bytes, so that only identical ones are equal.
     pub is_deterministic: bool,
 }
 
-impl Provider {
+impl LocaleProvider {
     /// The name that CREATE COLLATION uses.
     pub fn name(self) -> &'static str {
-        if self == Provider::Icu { "icu" } else { "libc" }
+        if self == LocaleProvider::Icu { "icu" } else { "libc" }
     }
 
     /// Looks up a provider by name, in any case.
-    pub fn named(name: &str) -> Option<Provider> {
-        [Provider::Libc, Provider::Icu].into_iter().find(|known| known.name().eq_ignore_ascii_case(name))
+    pub fn named(name: &str) -> Option<LocaleProvider> {
+        [LocaleProvider::Libc, LocaleProvider::Icu].into_iter().find(|known| known.name().eq_ignore_ascii_case(name))
     }
 }
 
-impl fmt::Display for Definition {
+impl fmt::Display for CollationDefinition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ties = if self.is_deterministic { "deterministic" } else { "nondeterministic" };
         write!(f, "{}:{ties}:{}", self.provider.name(), self.locale)
     }
 }
 
-impl Definition {
+impl CollationDefinition {
     /// Creates the definition of a deterministic collation.
-    pub fn new(provider: Provider, locale: &str) -> Self {
-        Definition { provider, locale: locale.to_owned(), is_deterministic: true }
+    pub fn new(provider: LocaleProvider, locale: &str) -> Self {
+        CollationDefinition { provider, locale: locale.to_owned(), is_deterministic: true }
     }
 
     /// Reads the stored form. Returns `None` for any other text.
     pub fn parse(stored: &str) -> Option<Self> {
         let (provider, rest) = stored.split_once(':')?;
         let (ties, locale) = rest.split_once(':')?;
-        Some(Definition { is_deterministic: ties == "deterministic", ..Self::new(Provider::named(provider)?, locale) })
+        Some(CollationDefinition {
+            is_deterministic: ties == "deterministic",
+            ..Self::new(LocaleProvider::named(provider)?, locale)
+        })
     }
 
     fn is_libc(&self, names: &[&str]) -> bool {
-        self.provider == Provider::Libc && names.iter().any(|name| name.eq_ignore_ascii_case(&self.locale))
+        self.provider == LocaleProvider::Libc && names.iter().any(|name| name.eq_ignore_ascii_case(&self.locale))
     }
 
     /// Returns true if texts are ordered by their bytes.
@@ -113,8 +116,8 @@ impl Definition {
     pub(super) fn open(&self) -> Result<CollatorBorrowed<'static>> {
         let mut options = CollatorOptions::default();
         let (mut tag, keywords) = match self.provider {
-            Provider::Icu => split(&self.locale),
-            Provider::Libc => {
+            LocaleProvider::Icu => split(&self.locale),
+            LocaleProvider::Libc => {
                 // The GNU C library passes over blanks, punctuation and symbols, except those of currencies.
                 options.alternate_handling = Some(AlternateHandling::Shifted);
                 options.max_variable = Some(MaxVariable::Symbol);
@@ -161,8 +164,8 @@ impl Definition {
     fn invalid(&self) -> Error {
         let locale = &self.locale;
         let message = match self.provider {
-            Provider::Icu => format!("could not open collator for locale \"{locale}\": U_ILLEGAL_ARGUMENT_ERROR"),
-            Provider::Libc => format!("could not create locale \"{locale}\": No such file or directory"),
+            LocaleProvider::Icu => format!("could not open collator for locale \"{locale}\": U_ILLEGAL_ARGUMENT_ERROR"),
+            LocaleProvider::Libc => format!("could not create locale \"{locale}\": No such file or directory"),
         };
         Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
     }

@@ -24,8 +24,8 @@ use rupg_types::{Value, oid};
 
 pub use collator::{Collator, KEY_VERSION};
 pub use database::DatabaseLocale;
-pub use locale::{Definition, Provider};
-pub use predefined::{Predefined, predefined};
+pub use locale::{CollationDefinition, LocaleProvider};
+pub use predefined::{PredefinedCollation, predefined};
 pub(crate) use values::{TextForm, is_row, key_type, scalar_type};
 
 use crate::oids::OWN_FUNCTIONS;
@@ -79,7 +79,7 @@ impl Collation {
 
     /// Creates the collation with this oid. Fails with 22023 for an invalid locale, and with 0A000 for an option that
     /// the collator lacks.
-    pub fn new(oid: u32, definition: &Definition) -> Result<Self> {
+    pub fn new(oid: u32, definition: &CollationDefinition) -> Result<Self> {
         let collator = (!definition.is_bytewise()).then(|| Collator::new(definition)).transpose()?;
         Ok(Collation { oid, collator, is_ascii: definition.is_ascii() })
     }

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use super::{C, Definition, POSIX, Provider};
+use super::{C, CollationDefinition, LocaleProvider, POSIX};
 
 /// The oid of "ucs_basic". Those of the collations after it count up from here.
 const FIRST_OID: u32 = 12_340;
@@ -18,29 +18,29 @@ const TAGS: &str = "\
 
 /// A predefined collation other than "default".
 #[derive(Debug)]
-pub struct Predefined {
+pub struct PredefinedCollation {
     /// `pg_collation.oid`.
     pub oid: u32,
     /// The collation's name.
     pub name: String,
     /// The collation's provider and locale.
-    pub definition: Definition,
+    pub definition: CollationDefinition,
 }
 
 /// Returns all predefined collations except "default", in the order of their oids.
-pub fn predefined() -> &'static [Predefined] {
-    static ALL: LazyLock<Vec<Predefined>> = LazyLock::new(|| {
-        let libc = |name: &str, locale: &str| (name.to_owned(), Definition::new(Provider::Libc, locale));
+pub fn predefined() -> &'static [PredefinedCollation] {
+    static ALL: LazyLock<Vec<PredefinedCollation>> = LazyLock::new(|| {
+        let libc = |name: &str, locale: &str| (name.to_owned(), CollationDefinition::new(LocaleProvider::Libc, locale));
         let mut all = vec![libc("C", "C"), libc("POSIX", "POSIX"), libc("ucs_basic", "C"), libc("C.utf8", "C.utf8")];
         for tag in TAGS.split(' ') {
-            all.push((format!("{tag}-x-icu"), Definition::new(Provider::Icu, tag)));
+            all.push((format!("{tag}-x-icu"), CollationDefinition::new(LocaleProvider::Icu, tag)));
             if let Some((language, region)) = tag.split_once('-').filter(|(_, region)| region.len() == 2) {
                 let (name, locale) = (format!("{language}_{region}"), format!("{language}_{region}.utf8"));
                 all.extend([libc(&locale, &locale), libc(&name, &locale)]);
             }
         }
         let oids = [C, POSIX].into_iter().chain(FIRST_OID..);
-        oids.zip(all).map(|(oid, (name, definition))| Predefined { oid, name, definition }).collect()
+        oids.zip(all).map(|(oid, (name, definition))| PredefinedCollation { oid, name, definition }).collect()
     });
     &ALL
 }

@@ -29,7 +29,7 @@ impl TextForm {
 }
 
 /// Computes the replacement of a text from its collator and its form.
-type Change<'a> = &'a dyn Fn(Collator, &str, TextForm) -> Value;
+type TextMapping<'a> = &'a dyn Fn(Collator, &str, TextForm) -> Value;
 
 impl Collator {
     /// Replaces each text within a value with its [`Collator::key`]. The result has the type [`key_type`], and compares
@@ -75,7 +75,7 @@ impl Collator {
 
     /// Returns a value with `change` applied to each of its texts that has a collator. `changed_type` gives the new
     /// types of the fields of rows.
-    fn changed(self, value: &Value, form: TextForm, change: Change<'_>, changed_type: fn(u32) -> u32) -> Value {
+    fn changed(self, value: &Value, form: TextForm, change: TextMapping<'_>, changed_type: fn(u32) -> u32) -> Value {
         match value {
             Value::Text(text) => change(self, text, form),
             Value::Array(array) => {

@@ -4,7 +4,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{Node, ObjectType, Str};
 
 use crate::{
-    collation::{DatabaseLocale, Provider},
+    collation::{DatabaseLocale, LocaleProvider},
     parse::{
         copy::{CopyOptionValue, option},
         parsed::{ParsedStatement, not_yet},
@@ -165,10 +165,11 @@ impl LocaleOptions {
     /// options that do not go together, and as [`DatabaseLocale::check`] does.
     pub fn applied_to(&self, inherited: DatabaseLocale) -> Result<DatabaseLocale> {
         let invalid = |message: &str| Error::new(SqlState::INVALID_OBJECT_DEFINITION, message);
-        let named =
-            |name: &str| Provider::named(name).ok_or_else(|| invalid(&format!("unrecognized locale provider: {name}")));
+        let named = |name: &str| {
+            LocaleProvider::named(name).ok_or_else(|| invalid(&format!("unrecognized locale provider: {name}")))
+        };
         let provider = self.provider.as_deref().map(named).transpose()?;
-        let is_icu = provider.map_or(inherited.icu.is_some(), |own| own == Provider::Icu);
+        let is_icu = provider.map_or(inherited.icu.is_some(), |own| own == LocaleProvider::Icu);
         let icu = self.icu.clone().or(inherited.icu.filter(|_| is_icu));
         match (is_icu, &icu) {
             (true, None) => return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "ICU locale must be specified")),

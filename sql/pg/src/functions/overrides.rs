@@ -23,7 +23,7 @@ use crate::{
     extensions,
     functions::{
         check_table, collations,
-        collations::Cases,
+        collations::CharacterRules,
         information_schema, json_rows,
         json_rows::{FORMS, Signature},
         partition_tree, sizes,
@@ -515,7 +515,7 @@ pub(crate) fn call(
     }
     let oid = original(function);
     let (arguments, cases) = collations::of_call(function, arguments);
-    let is_c = cases == Cases::Ascii;
+    let is_c = cases == CharacterRules::Ascii;
     let call = &Call { args: call.args.get(..arguments.len()).unwrap_or(call.args), ..*call };
     let arguments = if is_c { Cow::Borrowed(arguments) } else { regex_locale::arguments(oid, arguments)? };
     let arguments = &*arguments;
@@ -529,7 +529,9 @@ pub(crate) fn call(
     };
     let value = match replacement(oid) {
         Some(Implementation::Text(_) | Implementation::Caseless) if is_c => newer()?,
-        Some(Implementation::Text(_)) if let (Cases::Of(collator), [Value::Text(text)]) = (cases, arguments) => {
+        Some(Implementation::Text(_))
+            if let (CharacterRules::Of(collator), [Value::Text(text)]) = (cases, arguments) =>
+        {
             Value::Text(match oid {
                 LOWER => collator.lower(text)?,
                 UPPER => collator.upper(text)?,
@@ -599,10 +601,10 @@ fn in_hash_partition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 /// Lower-cases the operands of ILIKE, for the rupg library's version of it, which knows only ASCII letters.
-fn lowered(operands: &[Value], cases: Cases) -> Result<Vec<Value>> {
+fn lowered(operands: &[Value], cases: CharacterRules) -> Result<Vec<Value>> {
     let one = |value: &Value| match (value, cases) {
-        (Value::Text(text), Cases::Unicode) => Ok(Value::Text(text.chars().map(text_search::lower).collect())),
-        (Value::Text(text), Cases::Of(collator)) => collator.lower(text).map(Value::Text),
+        (Value::Text(text), CharacterRules::Unicode) => Ok(Value::Text(text.chars().map(text_search::lower).collect())),
+        (Value::Text(text), CharacterRules::Of(collator)) => collator.lower(text).map(Value::Text),
         _ => Ok(value.clone()),
     };
     operands.iter().map(one).collect()
@@ -658,7 +660,7 @@ fn elements(arguments: &[Value]) -> Result<Vec<Value>> {
 
 /// Evaluates `text op ANY (patterns)` or `text op ALL (patterns)`. The arguments are the text, the pattern array, the
 /// oid of the operator's function, and a flag that is true for ANY.
-fn match_array(call: &Call<'_>, arguments: &[Value], cases: Cases) -> Result<Value> {
+fn match_array(call: &Call<'_>, arguments: &[Value], cases: CharacterRules) -> Result<Value> {
     let [text, Value::Array(patterns), Value::Oid(function), Value::Bool(any)] = arguments else {
         return Ok(Value::Null);
     };
@@ -669,7 +671,7 @@ fn match_array(call: &Call<'_>, arguments: &[Value], cases: Cases) -> Result<Val
             result = Value::Null;
             continue;
         };
-        let (pair, is_c) = ([text.clone(), pattern.clone()], cases == Cases::Ascii);
+        let (pair, is_c) = ([text.clone(), pattern.clone()], cases == CharacterRules::Ascii);
         let pair = if ILIKE.contains(function) { lowered(&pair, cases)? } else { pair.into() };
         let pair = if is_c { Cow::Borrowed(&pair[..]) } else { regex_locale::arguments(*function, &pair)? };
         if kernel(call, &pair)? == Value::Bool(*any) {

@@ -139,7 +139,7 @@ fn parts<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
 }
 
 /// Collects the edits that turn the COLLATE clauses of a statement into markers.
-struct Marking<'a> {
+struct MarkerWriter<'a> {
     tokens: Tokens<'a>,
     /// The number of markers that begin at each byte offset.
     openings: BTreeMap<usize, usize>,
@@ -162,7 +162,7 @@ pub(crate) struct KeyCollation {
     pub name: Vec<String>,
 }
 
-impl Marking<'_> {
+impl MarkerWriter<'_> {
     fn node(&mut self, node: &mut Node) {
         match node {
             Node::CollateClause(clause) => _ = self.clause(clause.location, clause.arg.as_ref()),
@@ -285,9 +285,9 @@ impl Marking<'_> {
     }
 }
 
-fn marking(text: &str) -> Marking<'_> {
+fn writer(text: &str) -> MarkerWriter<'_> {
     let (openings, edits, keys) = Default::default();
-    Marking { tokens: Tokens::new(text), openings, edits, keys, is_query: false }
+    MarkerWriter { tokens: Tokens::new(text), openings, edits, keys, is_query: false }
 }
 
 /// Returns the name of the column that an index key consists of, apart from a COLLATE clause.
@@ -301,17 +301,17 @@ fn key_column(key: &IndexElem) -> Option<String> {
 
 /// Returns the collations of ON CONFLICT that [`edits`] removes from a statement that was parsed from `text`.
 pub(crate) fn conflict_collations(text: &str, statement: &Node) -> Vec<KeyCollation> {
-    let mut marking = marking(text);
-    marking.node(&mut statement.clone());
-    marking.keys
+    let mut writer = writer(text);
+    writer.node(&mut statement.clone());
+    writer.keys
 }
 
 /// Returns the edits that turn the COLLATE clauses into markers, for a statement that was parsed from `text`.
 pub(crate) fn edits(text: &str, statement: &mut Node) -> Edits {
     let is_query = matches!(statement, Node::SelectStmt(_) | Node::UpdateStmt(_) | Node::DeleteStmt(_));
-    let mut marking = Marking { is_query, ..marking(text) };
-    marking.node(statement);
-    marking.finish()
+    let mut writer = MarkerWriter { is_query, ..writer(text) };
+    writer.node(statement);
+    writer.finish()
 }
 
 fn statements(text: &str) -> Vec<Node> {
@@ -323,9 +323,9 @@ fn statements(text: &str) -> Vec<Node> {
 /// the text does not parse.
 pub(crate) fn marked(text: &str) -> Option<String> {
     let mut statements = statements(text);
-    let mut marking = marking(if statements.is_empty() { "" } else { text });
-    statements.iter_mut().for_each(|statement| marking.node(statement));
-    marking.finish().apply(text)
+    let mut writer = writer(if statements.is_empty() { "" } else { text });
+    statements.iter_mut().for_each(|statement| writer.node(statement));
+    writer.finish().apply(text)
 }
 
 /// Like [`marked`], for a statement that only wraps a stored expression or key. Its output column gets no alias.
@@ -338,9 +338,9 @@ pub(crate) fn marked_expression(text: &str) -> Option<String> {
         },
         other => other,
     };
-    let mut marking = marking(text);
-    marking.node(&mut node);
-    marking.finish().apply(text)
+    let mut writer = writer(text);
+    writer.node(&mut node);
+    writer.finish().apply(text)
 }
 
 /// Returns true if a function in FROM has a column definition list with a COLLATE clause.
@@ -358,23 +358,23 @@ pub(crate) fn has_collated_column_list(statement: &Node) -> bool {
 pub(crate) fn without_key_collations(definition: &str) -> Option<(String, Vec<KeyCollation>)> {
     let Node::RawStmt(raw) = statements(definition).pop()? else { return None };
     let Some(Node::IndexStmt(mut index)) = raw.stmt else { return None };
-    let mut marking = marking(definition);
-    marking.key_list("", &mut index.indexParams);
-    let keys = std::mem::take(&mut marking.keys);
-    Some((marking.finish().apply(definition)?, keys))
+    let mut writer = writer(definition);
+    writer.key_list("", &mut index.indexParams);
+    let keys = std::mem::take(&mut writer.keys);
+    Some((writer.finish().apply(definition)?, keys))
 }
 
 /// Returns a CREATE TABLE statement in which each COLLATE clause of the partition key is a marker.
 pub(crate) fn with_marked_partition_key(definition: &str) -> Option<String> {
     let Node::RawStmt(raw) = statements(definition).pop()? else { return None };
     let Some(Node::CreateStmt(table)) = raw.stmt else { return None };
-    let mut marking = marking(definition);
+    let mut writer = writer(definition);
     for key in table.partspec?.partParams.iter().flatten() {
         if let Node::PartitionElem(key) = key {
-            marking.partition_key(key);
+            writer.partition_key(key);
         }
     }
-    marking.finish().apply(definition)
+    writer.finish().apply(definition)
 }
 
 /// Which of the clauses that [`unmarked`] writes get parentheses.

@@ -14,7 +14,7 @@ use rupg_types::{JSONPATH_REGEX_ICASE, JSONPATH_REGEX_QUOTE, JSONPATH_REGEX_WSPA
 use crate::parse::parsed::not_yet;
 
 /// Where a regular expression function gets its flags from.
-enum Flags {
+enum FlagSource {
     Fixed(&'static str),
     /// The regex flags are in the function's first text argument at or after this 0-based position.
     Argument(usize),
@@ -24,16 +24,16 @@ enum Flags {
 /// Returns `None` for any other function.
 ///
 /// The operators on `name` are not listed, because that type has the collation "C" and needs no non-ASCII handling.
-fn flags_of(function: u32) -> Option<Flags> {
+fn flags_of(function: u32) -> Option<FlagSource> {
     Some(match function {
         // The case-insensitive operators `~*` and `!~*`.
-        1238 | 1239 | 1656 | 1657 => Flags::Fixed("i"),
+        1238 | 1239 | 1656 | 1657 => FlagSource::Fixed("i"),
         // The case-sensitive operators `~` and `!~`, and the function `substring`.
-        1254 | 1256 | 1658 | 1659 | 2073 => Flags::Fixed(""),
+        1254 | 1256 | 1658 | 1659 | 2073 => FlagSource::Fixed(""),
         // The variants of `regexp_replace`.
-        2284 | 2285 | 6251..=6253 => Flags::Argument(3),
+        2284 | 2285 | 6251..=6253 => FlagSource::Argument(3),
         // The other `regexp_…` functions.
-        2763..=2768 | 3396 | 3397 | 6254..=6269 => Flags::Argument(2),
+        2763..=2768 | 3396 | 3397 | 6254..=6269 => FlagSource::Argument(2),
         _ => return None,
     })
 }
@@ -59,8 +59,8 @@ pub(crate) fn arguments(function: u32, arguments: &[Value]) -> Result<Cow<'_, [V
     let mut changed = arguments.to_vec();
     let mut flags = String::new();
     match place {
-        Flags::Fixed(fixed) => flags += fixed,
-        Flags::Argument(first) => {
+        FlagSource::Fixed(fixed) => flags += fixed,
+        FlagSource::Argument(first) => {
             if let Some(Value::Text(given)) = changed.iter_mut().skip(first).find(|it| matches!(it, Value::Text(_))) {
                 flags += given;
                 // The flag `q` means that the pattern is a literal string. Remove it, because the function `extended`
@@ -137,7 +137,7 @@ fn extended(pattern: &str, mut flags: String, subject: &str) -> Result<String> {
             (rest, flags) = (behind, flags + options);
         }
     }
-    let extension = Extension {
+    let expander = PatternExpander {
         letters: subject.chars().filter(|letter| !letter.is_ascii()).collect(),
         ignores_case: flags.rfind('i') > flags.rfind('c'),
         has_escapes: !flags.contains(['b', 'e']),
@@ -146,13 +146,13 @@ fn extended(pattern: &str, mut flags: String, subject: &str) -> Result<String> {
         let (item, length) = match first {
             _ if flags.contains('q') && first.is_ascii() && !first.is_ascii_alphanumeric() => (format!("\\{first}"), 1),
             '#' if flags.rfind('x') > flags.rfind('t') => (String::new(), rest.find('\n').unwrap_or(rest.len())),
-            '[' if extension.has_escapes && rest.starts_with("[[:<:]]") => (extension.escape('m')?, 7),
-            '[' if extension.has_escapes && rest.starts_with("[[:>:]]") => (extension.escape('M')?, 7),
-            '[' => extension.bracket(rest),
+            '[' if expander.has_escapes && rest.starts_with("[[:<:]]") => (expander.escape('m')?, 7),
+            '[' if expander.has_escapes && rest.starts_with("[[:>:]]") => (expander.escape('M')?, 7),
+            '[' => expander.bracket(rest),
             _ => match atom(rest, true) {
-                (Atom::Escape(letter), length) if extension.has_escapes => (extension.escape(letter)?, length),
+                (Atom::Escape(letter), length) if expander.has_escapes => (expander.escape(letter)?, length),
                 (Atom::Letter(letter), length) if !letter.is_ascii() => {
-                    (format!("[{letter}{}]", extension.other_cases(letter, letter)), length)
+                    (format!("[{letter}{}]", expander.other_cases(letter, letter)), length)
                 }
                 (_, length) => (rest[..length].to_owned(), length),
             },
@@ -202,7 +202,7 @@ fn other_case(letter: char) -> Option<char> {
 }
 
 /// The state needed to extend a regex pattern with the non-ASCII characters that it should match.
-struct Extension {
+struct PatternExpander {
     /// The non-ASCII characters of the subject string.
     letters: BTreeSet<char>,
     ignores_case: bool,
@@ -210,7 +210,7 @@ struct Extension {
     has_escapes: bool,
 }
 
-impl Extension {
+impl PatternExpander {
     /// Returns the non-ASCII letters to add to the bracket range `first-last` for a case-insensitive match. These are
     /// the letters of the searched string whose upper- or lower-case counterpart is in that range.
     fn other_cases(&self, first: char, last: char) -> String {

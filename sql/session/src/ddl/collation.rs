@@ -137,11 +137,11 @@ pub fn check(catalog: &CatalogSnapshot, table: &TableDescriptor) -> SqlResult<()
     if catalog.of_kind(ObjectKind::Collation).next().is_none() {
         return Ok(());
     }
-    Collations { names: analyzer_catalog::of_table(table, catalog)? }.check_indexes(table)
+    ColumnCollations { names: analyzer_catalog::of_table(table, catalog)? }.check_indexes(table)
 }
 
 /// Looks up the collations of columns.
-struct Collations {
+struct ColumnCollations {
     names: Arc<AnalyzerCatalog>,
 }
 
@@ -158,7 +158,7 @@ fn check_unique(of: ColumnType) -> SqlResult<()> {
     if of.has_collated_keys() { Ok(()) } else { Err(SqlError::unsupported(what())) }
 }
 
-impl Collations {
+impl ColumnCollations {
     /// Returns true if the column at position `at` can have equal values with different texts.
     fn merges_texts(&self, table: &TableDescriptor, at: usize) -> bool {
         let column = &table.columns[at];

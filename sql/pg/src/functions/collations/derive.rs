@@ -8,7 +8,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
-use super::{COLLATION_FOR, built_in, lower::Lowering, merging, runtime};
+use super::{COLLATION_FOR, built_in, lower::CollatedOperation, merging, runtime};
 use crate::{
     AnalyzerCatalog,
     catalog::collations::not_collatable,
@@ -20,7 +20,7 @@ use crate::{
 
 /// The collation of an expression, and how strongly the expression has it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum Strength {
+pub(super) enum CollationState {
     /// The expression's type has no collations.
     #[default]
     None,
@@ -33,8 +33,8 @@ pub(super) enum Strength {
 
 /// What is known about the order of an expression's values.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Derived {
-    pub(super) strength: Strength,
+pub(crate) struct ExprCollation {
+    pub(super) strength: CollationState,
     /// For `jsonb`, a row, or an array of these: the collator of the texts within, or `Some(None)` for byte order.
     inner: Option<Option<Collator>>,
     /// The position in the text of the column or the clause that decided `strength`.
@@ -43,35 +43,38 @@ pub(crate) struct Derived {
     type_mod: Option<i32>,
 }
 
-impl Derived {
+impl ExprCollation {
     fn implicit(collation: Option<Collation>) -> Self {
-        Derived { strength: collation.map_or(Strength::None, Strength::Implicit), ..Derived::default() }
+        ExprCollation {
+            strength: collation.map_or(CollationState::None, CollationState::Implicit),
+            ..ExprCollation::default()
+        }
     }
 
     fn container(inner: Option<Collator>) -> Self {
-        Derived { inner: Some(inner), ..Derived::default() }
+        ExprCollation { inner: Some(inner), ..ExprCollation::default() }
     }
 
-    fn row(fields: &[Derived]) -> Self {
-        Derived::container(Collator::of_fields(&Vec::from_iter(fields.iter().map(|field| field.collator()))))
+    fn row(fields: &[ExprCollation]) -> Self {
+        ExprCollation::container(Collator::of_fields(&Vec::from_iter(fields.iter().map(|field| field.collator()))))
     }
 
     /// Returns true if no operation on the value depends on a collation.
     pub(super) fn is_irrelevant(self) -> bool {
-        matches!(self.strength, Strength::None) && self.collator().is_none()
+        matches!(self.strength, CollationState::None) && self.collator().is_none()
     }
 
     /// Returns the collation, or `None` if there is none or a conflict.
     pub(crate) fn collation(self) -> Option<Collation> {
         match self.strength {
-            Strength::Implicit(own) | Strength::Explicit(own) => Some(own),
-            Strength::None | Strength::Conflict(..) => None,
+            CollationState::Implicit(own) | CollationState::Explicit(own) => Some(own),
+            CollationState::None | CollationState::Conflict(..) => None,
         }
     }
 
     /// Returns true if the inputs have two different implicit collations.
     pub(crate) fn is_conflict(self) -> bool {
-        matches!(self.strength, Strength::Conflict(..))
+        matches!(self.strength, CollationState::Conflict(..))
     }
 
     /// Returns the order of the texts in the value, unless it is that of their bytes.
@@ -81,8 +84,8 @@ impl Derived {
 
     /// Returns what a reference to this value has, such as the column of a subquery.
     fn referenced(self) -> Self {
-        if let Strength::Explicit(own) = self.strength {
-            Derived { strength: Strength::Implicit(own), ..self }
+        if let CollationState::Explicit(own) = self.strength {
+            ExprCollation { strength: CollationState::Implicit(own), ..self }
         } else {
             self
         }
@@ -90,35 +93,35 @@ impl Derived {
 }
 
 /// The state of the walk over one statement.
-pub(super) struct Derivation<'a> {
+pub(super) struct CollationPass<'a> {
     names: &'a AnalyzerCatalog,
     env: Option<&'a dyn Env>,
     schemas: &'a [String],
     /// The columns in scope, by query level (innermost last), relation and position.
-    levels: Vec<Vec<Vec<Derived>>>,
+    levels: Vec<Vec<Vec<ExprCollation>>>,
     /// The table that the innermost data-modifying statement writes: its oid and its name.
     target: Option<(u32, String)>,
     /// The values that the rows of that statement carry for RETURNING or for the clauses of MERGE.
-    carried: Vec<Derived>,
+    carried: Vec<ExprCollation>,
     /// The columns of the work table of each recursive query, by its number.
-    work_tables: BTreeMap<usize, Vec<Derived>>,
+    work_tables: BTreeMap<usize, Vec<ExprCollation>>,
     /// The name of each recursive query, by the number of its work table.
     recursive_names: BTreeMap<usize, String>,
     /// The RETURNING list of each data-modifying WITH query, by its number.
-    returned: BTreeMap<usize, Vec<Derived>>,
+    returned: BTreeMap<usize, Vec<ExprCollation>>,
     /// The operand of the innermost CASE, or the VALUE of a domain.
-    placeholder: Derived,
+    placeholder: ExprCollation,
     /// The columns of the subquery of the innermost ANY, ALL or row comparison.
-    compared: Vec<Derived>,
+    compared: Vec<ExprCollation>,
 }
 
 fn has_rows(of: u32) -> bool {
     is_row(scalar_type(of))
 }
 
-impl<'a> Derivation<'a> {
+impl<'a> CollationPass<'a> {
     pub(super) fn new(names: &'a AnalyzerCatalog, env: Option<&'a dyn Env>, schemas: &'a [String]) -> Self {
-        Derivation {
+        CollationPass {
             names,
             env,
             schemas,
@@ -128,30 +131,30 @@ impl<'a> Derivation<'a> {
             work_tables: BTreeMap::new(),
             recursive_names: BTreeMap::new(),
             returned: BTreeMap::new(),
-            placeholder: Derived::default(),
+            placeholder: ExprCollation::default(),
             compared: Vec::new(),
         }
     }
 
-    pub(super) fn over_table(mut self, expr: &mut Expr, table: u32) -> Result<Derived> {
+    pub(super) fn over_table(mut self, expr: &mut Expr, table: u32) -> Result<ExprCollation> {
         self.levels.push(vec![self.table_columns(table); 2]);
         self.expr(expr)
     }
 
     pub(super) fn over_value(mut self, expr: &mut Expr, own: Option<Collation>) -> Result<()> {
-        self.placeholder = Derived::implicit(own);
+        self.placeholder = ExprCollation::implicit(own);
         self.expr(expr).map(drop)
     }
 
     /// Returns what a value has from its type alone.
-    pub(super) fn of_type(&self, of: u32) -> Derived {
+    pub(super) fn of_type(&self, of: u32) -> ExprCollation {
         // The strings within `jsonb` always have the collation of the database.
         if !has_rows(of) && scalar_type(of) != oid::JSONB {
-            return Derived::implicit(self.names.type_collation(of));
+            return ExprCollation::implicit(self.names.type_collation(of));
         }
         match self.relation_of(of) {
-            Some(relation) => Derived::row(&self.table_columns(relation)),
-            None => Derived::container(self.names.collations.default.collator),
+            Some(relation) => ExprCollation::row(&self.table_columns(relation)),
+            None => ExprCollation::container(self.names.collations.default.collator),
         }
     }
 
@@ -161,37 +164,37 @@ impl<'a> Derivation<'a> {
         self.names.catalog().relation(row.relid).map(|relation| relation.oid)
     }
 
-    fn column(&self, relation: u32, (at, of): (usize, u32)) -> Derived {
+    fn column(&self, relation: u32, (at, of): (usize, u32)) -> ExprCollation {
         let own = self.names.column_collation((relation, at), of);
-        if own.is_some() { Derived::implicit(own) } else { self.of_type(of) }
+        if own.is_some() { ExprCollation::implicit(own) } else { self.of_type(of) }
     }
 
-    fn table_columns(&self, table: u32) -> Vec<Derived> {
+    fn table_columns(&self, table: u32) -> Vec<ExprCollation> {
         let columns = self.names.catalog().relation(table).into_iter().flat_map(|relation| &relation.columns);
         columns.filter(|own| !own.dropped).map(|own| own.ty).enumerate().map(|own| self.column(table, own)).collect()
     }
 
     /// Combines the collations of two inputs. Fails with 42P21 for two different COLLATE clauses.
-    fn merge(&self, one: Derived, other: Derived) -> Result<Derived> {
-        use Strength::{Conflict, Explicit, Implicit};
+    fn merge(&self, one: ExprCollation, other: ExprCollation) -> Result<ExprCollation> {
+        use CollationState::{Conflict, Explicit, Implicit};
         let decisive = match (one.strength, other.strength) {
             (Explicit(a), Explicit(b)) if a.oid != b.oid => {
                 return Err(self.mismatch("explicit", [a, b]).with_position(other.at));
             }
             (Explicit(_), _) => one,
-            (_, Explicit(_)) | (Strength::None, _) => other,
-            (Conflict(..), _) | (_, Strength::None) => one,
+            (_, Explicit(_)) | (CollationState::None, _) => other,
+            (Conflict(..), _) | (_, CollationState::None) => one,
             (_, Conflict(..)) => other,
             (Implicit(a), Implicit(b)) if a.oid == b.oid || b.oid == DEFAULT => one,
             (Implicit(a), Implicit(_)) if a.oid == DEFAULT => other,
-            (Implicit(a), Implicit(b)) => Derived { strength: Conflict(a, b), ..other },
+            (Implicit(a), Implicit(b)) => ExprCollation { strength: Conflict(a, b), ..other },
         };
         let type_mod = one.type_mod.filter(|_| one.type_mod == other.type_mod);
-        Ok(Derived { inner: one.inner.or(other.inner), type_mod, ..decisive })
+        Ok(ExprCollation { inner: one.inner.or(other.inner), type_mod, ..decisive })
     }
 
-    fn merge_all(&self, all: &[Derived]) -> Result<Derived> {
-        all.iter().try_fold(Derived::default(), |merged, own| self.merge(merged, *own))
+    fn merge_all(&self, all: &[ExprCollation]) -> Result<ExprCollation> {
+        all.iter().try_fold(ExprCollation::default(), |merged, own| self.merge(merged, *own))
     }
 
     fn mismatch(&self, kind: &str, pair: [Collation; 2]) -> Error {
@@ -201,8 +204,8 @@ impl<'a> Derivation<'a> {
     }
 
     /// Returns the collator to sort or group a value by. Fails with 42P21 or 42P22 if its collations conflict.
-    fn sorting(&self, value: Derived) -> Result<Option<Collator>> {
-        let Strength::Conflict(one, other) = value.strength else { return Ok(value.collator()) };
+    fn sorting(&self, value: ExprCollation) -> Result<Option<Collator>> {
+        let CollationState::Conflict(one, other) = value.strength else { return Ok(value.collator()) };
         if value.at.is_none() {
             return Err(runtime::indeterminate("could not determine which collation to use for string comparison"));
         }
@@ -211,7 +214,7 @@ impl<'a> Derivation<'a> {
     }
 
     /// Gives each item of ORDER BY, GROUP BY, DISTINCT or a window the collator of the value that it refers to.
-    fn items<'i>(&self, items: impl Iterator<Item = &'i mut SortGroup>, values: &[Derived]) -> Result<()> {
+    fn items<'i>(&self, items: impl Iterator<Item = &'i mut SortGroup>, values: &[ExprCollation]) -> Result<()> {
         for item in items {
             let Some(value) = values.get(item.target) else { continue };
             let is_default_order = item.sort < rupg_catalog::FIRST_NORMAL_OID
@@ -224,7 +227,7 @@ impl<'a> Derivation<'a> {
     }
 
     /// Applies the collations of a query. Returns those of its targets, or of RETURNING.
-    pub(super) fn query(&mut self, query: &mut Query) -> Result<Vec<Derived>> {
+    pub(super) fn query(&mut self, query: &mut Query) -> Result<Vec<ExprCollation>> {
         let written = query.write.as_ref().map(|write| (write.table, write.name.clone()));
         let outer_target = written.map(|own| self.target.replace(own));
         let level = self.levels.len();
@@ -265,7 +268,7 @@ impl<'a> Derivation<'a> {
 
     /// Applies the collations of the clauses of a data-modifying statement, whose rows have the columns `rows`. Returns
     /// those of RETURNING if there is one, or else `rows`.
-    fn clauses(&mut self, query: &mut Query, rows: Vec<Derived>) -> Result<Vec<Derived>> {
+    fn clauses(&mut self, query: &mut Query, rows: Vec<ExprCollation>) -> Result<Vec<ExprCollation>> {
         let Some(write) = &mut query.write else { return Ok(rows) };
         let first = match &write.merge {
             Some(merge) => rows.len().saturating_sub(merge.carried),
@@ -279,7 +282,7 @@ impl<'a> Derivation<'a> {
     }
 
     /// Applies the collations within an item of FROM, and returns those of its columns.
-    fn relation(&mut self, relation: &mut Relation) -> Result<Vec<Derived>> {
+    fn relation(&mut self, relation: &mut Relation) -> Result<Vec<ExprCollation>> {
         let transition = relation.cte.as_ref().filter(|cte| cte.transition);
         let table = transition.and_then(|cte| self.env?.transition_table(&cte.name)).unwrap_or(relation.oid);
         let types = Vec::from_iter(relation.columns.iter().map(|column| column.ty));
@@ -305,7 +308,7 @@ impl<'a> Derivation<'a> {
             }
         }
         for ((column, known), of) in columns.iter_mut().zip(known).zip(types) {
-            if matches!(column.strength, Strength::None) == matches!(known.strength, Strength::None) {
+            if matches!(column.strength, CollationState::None) == matches!(known.strength, CollationState::None) {
                 *column = if has_rows(of) || column.collation().is_some() { known } else { *column };
             }
         }
@@ -314,7 +317,7 @@ impl<'a> Derivation<'a> {
 
     /// Applies the collations of the subquery, the VALUES or the calls of an item of FROM. Returns those of the first
     /// columns, as far as they follow from these expressions.
-    fn computed_columns(&mut self, relation: &mut Relation, types: &[u32]) -> Result<Vec<Derived>> {
+    fn computed_columns(&mut self, relation: &mut Relation, types: &[u32]) -> Result<Vec<ExprCollation>> {
         let mut columns = match &mut relation.subquery {
             Some(inner) => self.query(inner)?,
             None => Vec::new(),
@@ -330,7 +333,7 @@ impl<'a> Derivation<'a> {
             }
         }
         for row in relation.values.iter_mut().flatten() {
-            columns.resize(row.len(), Derived::default());
+            columns.resize(row.len(), ExprCollation::default());
             for (column, expr) in columns.iter_mut().zip(row) {
                 let own = self.expr(expr)?;
                 *column = self.merge(*column, own.referenced())?;
@@ -343,7 +346,7 @@ impl<'a> Derivation<'a> {
     }
 
     /// Returns the collations of the columns of a UNION, INTERSECT or EXCEPT, whose queries have those in `leaves`.
-    fn set_operation(&self, operation: &mut SetOp, leaves: &[Vec<Derived>]) -> Result<Vec<Derived>> {
+    fn set_operation(&self, operation: &mut SetOp, leaves: &[Vec<ExprCollation>]) -> Result<Vec<ExprCollation>> {
         let side = |part: &mut SetTree| match part {
             SetTree::Leaf(at) => Ok(leaves.get(*at).cloned().unwrap_or_default()),
             SetTree::Op(inner) => self.set_operation(inner, leaves),
@@ -362,9 +365,9 @@ impl<'a> Derivation<'a> {
     }
 
     /// Fails with 42P21 unless the columns of a recursive query have the collations of its non-recursive term.
-    fn check_recursion(&self, name: &str, first: &[Derived], overall: &[Derived]) -> Result<()> {
-        let shown = |own: &Derived| own.collation().map_or("(null)", |own| self.names.collation_name(own.oid));
-        let differs = |(_, (one, other)): &(usize, (&Derived, &Derived))| {
+    fn check_recursion(&self, name: &str, first: &[ExprCollation], overall: &[ExprCollation]) -> Result<()> {
+        let shown = |own: &ExprCollation| own.collation().map_or("(null)", |own| self.names.collation_name(own.oid));
+        let differs = |(_, (one, other)): &(usize, (&ExprCollation, &ExprCollation))| {
             one.collation().is_some() && one.collation() != other.collation()
         };
         let Some((number, (one, other))) = (1..).zip(first.iter().zip(overall)).find(differs) else { return Ok(()) };
@@ -379,19 +382,19 @@ impl<'a> Derivation<'a> {
     }
 
     /// Applies the collations within an expression, and returns that of its value.
-    fn expr(&mut self, expr: &mut Expr) -> Result<Derived> {
+    fn expr(&mut self, expr: &mut Expr) -> Result<ExprCollation> {
         let of = expr.ty;
         let inputs = match &mut expr.kind {
             ExprKind::Func(call) if call.oid == OWN_FUNCTIONS + runtime::MARKER => return self.marker(expr),
             ExprKind::Var(var) => {
                 let own = self.variable(*var).unwrap_or_else(|| self.of_type(of));
                 expr.typmod = own.type_mod.unwrap_or(expr.typmod);
-                return Ok(Derived { at: expr.location.filter(|_| !own.is_conflict()), ..own });
+                return Ok(ExprCollation { at: expr.location.filter(|_| !own.is_conflict()), ..own });
             }
             ExprKind::CaseTest | ExprKind::DomainValue => self.placeholder,
             ExprKind::SubColumn(at) => self.compared.get(*at).copied().unwrap_or_default(),
             ExprKind::SubLink(link) => {
-                let columns = Vec::from_iter(self.query(&mut link.query)?.into_iter().map(Derived::referenced));
+                let columns = Vec::from_iter(self.query(&mut link.query)?.into_iter().map(ExprCollation::referenced));
                 let at = if let SubLinkKind::Multi { column, .. } = link.kind { column } else { 0 };
                 let outer = std::mem::replace(&mut self.compared, columns);
                 link.test.iter_mut().try_for_each(|test| self.expr(test).map(drop))?;
@@ -405,7 +408,7 @@ impl<'a> Derivation<'a> {
             }
             ExprKind::Row(..) | ExprKind::JoinRow(_) => {
                 let fields = self.children(expr)?;
-                return Ok(if self.relation_of(of).is_none() { Derived::row(&fields) } else { self.of_type(of) });
+                return Ok(if self.relation_of(of).is_none() { ExprCollation::row(&fields) } else { self.of_type(of) });
             }
             ExprKind::FieldSelect(row, at) => {
                 self.expr(row)?;
@@ -418,29 +421,31 @@ impl<'a> Derivation<'a> {
         let is_key = base_type::keyed(expr).is_some();
         Ok(match own.collation() {
             None if has_rows(of) && self.relation_of(of).is_none() && (is_key || !is_routine) => {
-                Derived { inner: inputs.inner.or(own.inner), ..own }
+                ExprCollation { inner: inputs.inner.or(own.inner), ..own }
             }
             None => own,
             Some(domain) if matches!(expr.kind, ExprKind::CoerceToDomain(..)) && domain.oid != DEFAULT => own,
             Some(_) if is_key && merging(inputs.collator()).is_some() => {
                 return Err(not_yet("citext with a nondeterministic collation"));
             }
-            Some(_) if !matches!(inputs.strength, Strength::None) => Derived { inner: None, type_mod: None, ..inputs },
+            Some(_) if !matches!(inputs.strength, CollationState::None) => {
+                ExprCollation { inner: None, type_mod: None, ..inputs }
+            }
             // The sort key of a type of an extension, such as `vector`, is a text in byte order.
-            Some(_) if is_key => Derived::implicit(Some(Collation::BYTEWISE)),
+            Some(_) if is_key => ExprCollation::implicit(Some(Collation::BYTEWISE)),
             Some(_) => own,
         })
     }
 
-    fn variable(&self, var: Var) -> Option<Derived> {
+    fn variable(&self, var: Var) -> Option<ExprCollation> {
         let columns = self.levels.iter().rev().nth(var.levels_up)?.get(var.relation)?;
         match var.attnum {
-            0 => Some(Derived::row(columns)),
+            0 => Some(ExprCollation::row(columns)),
             number => columns.get(usize::try_from(number - 1).ok()?).copied(),
         }
     }
 
-    fn children(&mut self, expr: &mut Expr) -> Result<Vec<Derived>> {
+    fn children(&mut self, expr: &mut Expr) -> Result<Vec<ExprCollation>> {
         let (mut children, mut is_child) = (Vec::new(), false);
         expr.each_mut(0, &mut |child, _| {
             if is_child {
@@ -451,7 +456,7 @@ impl<'a> Derivation<'a> {
         children.into_iter().collect()
     }
 
-    fn with_placeholder(&mut self, value: Derived, expr: &mut Expr) -> Result<Derived> {
+    fn with_placeholder(&mut self, value: ExprCollation, expr: &mut Expr) -> Result<ExprCollation> {
         let outer = std::mem::replace(&mut self.placeholder, value.referenced());
         let result = self.expr(expr);
         self.placeholder = outer;
@@ -459,7 +464,7 @@ impl<'a> Derivation<'a> {
     }
 
     /// Returns the common collation of the results of a CASE.
-    fn case(&mut self, case: &mut Case) -> Result<Derived> {
+    fn case(&mut self, case: &mut Case) -> Result<ExprCollation> {
         let operand = case.arg.as_deref_mut().map(|operand| self.expr(operand)).transpose()?;
         let mut results = Vec::new();
         for (condition, result) in &mut case.whens {
@@ -472,16 +477,16 @@ impl<'a> Derivation<'a> {
 
     /// Replaces a marker with its operand. A marker with a name is a COLLATE clause, and one with an oid gives the
     /// parameter or the variable of a function its implicit collation.
-    fn marker(&mut self, expr: &mut Expr) -> Result<Derived> {
-        let ExprKind::Func(call) = &mut expr.kind else { return Ok(Derived::default()) };
+    fn marker(&mut self, expr: &mut Expr) -> Result<ExprCollation> {
+        let ExprKind::Func(call) = &mut expr.kind else { return Ok(ExprCollation::default()) };
         let (Some(name), Some(mut operand)) = (call.args.pop(), call.args.pop()) else {
             return Err(Error::internal("a COLLATE clause without an operand"));
         };
         let (inner, at) = (self.expr(&mut operand)?, name.location);
         let strength = match name.as_const() {
-            Some(Value::Oid(own)) => self.names.collation(*own).map_or(inner.strength, Strength::Implicit),
+            Some(Value::Oid(own)) => self.names.collation(*own).map_or(inner.strength, CollationState::Implicit),
             Some(Value::Text(own)) if let Ok(own) = own.parse() => {
-                self.names.collation(own).map_or(inner.strength, Strength::Implicit)
+                self.names.collation(own).map_or(inner.strength, CollationState::Implicit)
             }
             _ if self.names.type_collation(operand.ty).is_none() => {
                 return Err(not_collatable(operand.ty).with_position(at));
@@ -489,15 +494,15 @@ impl<'a> Derivation<'a> {
             name => {
                 let name = collate::name_parts(name.and_then(Value::as_str).unwrap_or_default());
                 let found = self.names.find_collation(&name, self.schemas);
-                Strength::Explicit(found.map_err(|error| error.with_position(at))?)
+                CollationState::Explicit(found.map_err(|error| error.with_position(at))?)
             }
         };
         *expr = operand;
-        Ok(Derived { strength, inner: None, at, type_mod: Some(expr.typmod).filter(|own| *own >= 0) })
+        Ok(ExprCollation { strength, inner: None, at, type_mod: Some(expr.typmod).filter(|own| *own >= 0) })
     }
 
     /// Lowers a call or another operation. Returns the common collation of its inputs.
-    fn operation(&mut self, expr: &mut Expr) -> Result<Derived> {
+    fn operation(&mut self, expr: &mut Expr) -> Result<ExprCollation> {
         let children = self.children(expr)?;
         let inputs = match &mut expr.kind {
             ExprKind::Agg(call) => self.aggregate(call, &children)?,
@@ -510,15 +515,15 @@ impl<'a> Derivation<'a> {
                 expr.kind = ExprKind::Const(name.map_or(Value::Null, Value::Text));
                 return Ok(own);
             }
-            ExprKind::FieldStore(_) | ExprKind::Grouping(_) => Derived::default(),
+            ExprKind::FieldStore(_) | ExprKind::Grouping(_) => ExprCollation::default(),
             _ => self.merge_all(&children)?,
         };
-        Lowering { names: self.names, inputs }.apply(expr);
+        CollatedOperation { names: self.names, inputs }.apply(expr);
         Ok(inputs)
     }
 
     /// Gives the ORDER BY and DISTINCT of an aggregate their collators, and returns the common collation of its inputs.
-    fn aggregate(&self, call: &mut Aggref, children: &[Derived]) -> Result<Derived> {
+    fn aggregate(&self, call: &mut Aggref, children: &[ExprCollation]) -> Result<ExprCollation> {
         let (direct, arguments) = children.split_at(call.direct.len().min(children.len()));
         let mut values = arguments.to_vec();
         // A hypothetical-set aggregate compares each direct argument with a sorted column.
@@ -526,12 +531,12 @@ impl<'a> Derivation<'a> {
             *sorted = self.merge(*hypothetical, *sorted)?;
         }
         // A count does not depend on the order of its inputs.
-        let is_exact = |own: &Derived| !own.is_conflict() && merging(own.collator()).is_none();
+        let is_exact = |own: &ExprCollation| !own.is_conflict() && merging(own.collator()).is_none();
         if built_in(call.oid) != "count" || !values.iter().all(is_exact) {
             self.items(call.order.iter_mut().chain(&mut call.distinct), &values)?;
         }
         match call.kind {
-            b'h' => Ok(Derived::default()),
+            b'h' => Ok(ExprCollation::default()),
             _ => self.merge_all(children.get(..direct.len() + call.nargs).unwrap_or(children)),
         }
     }

@@ -12,7 +12,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
-use super::{Derived, built_in, failing, merging, replace, runtime, type_for, written_arguments};
+use super::{ExprCollation, built_in, failing, merging, replace, runtime, type_for, written_arguments};
 use crate::{
     AnalyzerCatalog,
     collation::{C, Collation, Collator, DEFAULT, PREFIX_FUNCTION, is_row, key_type},
@@ -64,12 +64,12 @@ fn collation_argument(collation: Collation) -> Expr {
 }
 
 /// The rewriting of one operation, whose inputs have the common collation `inputs`.
-pub(super) struct Lowering<'a> {
+pub(super) struct CollatedOperation<'a> {
     pub names: &'a AnalyzerCatalog,
-    pub inputs: Derived,
+    pub inputs: ExprCollation,
 }
 
-impl Lowering<'_> {
+impl CollatedOperation<'_> {
     /// Rewrites `expr`. As in PostgreSQL, an operation that the collation does not allow fails only when it runs.
     pub(super) fn apply(&self, expr: &mut Expr) {
         let Err(error) = self.rewrite(expr) else { return };

@@ -22,8 +22,8 @@ use crate::{
     oids::{self, OWN_FUNCTIONS, object_of},
     parse::walk::{visit, visit_mut},
 };
-use derive::Derivation;
-pub(crate) use derive::Derived;
+use derive::CollationPass;
+pub(crate) use derive::ExprCollation;
 
 /// `pg_proc.oid` of `pg_collation_for`, which implements COLLATION FOR.
 const COLLATION_FOR: u32 = 3162;
@@ -60,7 +60,7 @@ pub(crate) fn is_collation_type(of: u32) -> bool {
 
 /// The rules for the cases and classes of letters under which a built-in function runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cases {
+pub(crate) enum CharacterRules {
     /// Those of the locale `C.UTF-8`, and of most other locales of the C library.
     Unicode,
     /// Only ASCII letters have a case and a class, as under "C".
@@ -69,31 +69,31 @@ pub(crate) enum Cases {
     Of(Collator),
 }
 
-impl Cases {
+impl CharacterRules {
     /// Returns the rules that the last argument of a built-in function names, if [`put_in`] has added it.
     fn of_argument(function: u32, last: Option<&Value>) -> Self {
         match last {
-            Some(Value::Oid(C)) if overrides::uses_collation(function) => Cases::Ascii,
+            Some(Value::Oid(C)) if overrides::uses_collation(function) => CharacterRules::Ascii,
             Some(id @ Value::Int8(_)) if overrides::uses_collation(function) => {
-                Collator::of_argument(id).map_or(Cases::Unicode, Cases::Of)
+                Collator::of_argument(id).map_or(CharacterRules::Unicode, CharacterRules::Of)
             }
-            _ => Cases::Unicode,
+            _ => CharacterRules::Unicode,
         }
     }
 }
 
 /// Splits the arguments of a built-in function into those that the user wrote, and the rules for letters.
-pub(crate) fn of_call(function: u32, arguments: &[Value]) -> (&[Value], Cases) {
-    let cases = Cases::of_argument(function, arguments.last());
-    (&arguments[..arguments.len() - usize::from(cases != Cases::Unicode)], cases)
+pub(crate) fn of_call(function: u32, arguments: &[Value]) -> (&[Value], CharacterRules) {
+    let cases = CharacterRules::of_argument(function, arguments.last());
+    (&arguments[..arguments.len() - usize::from(cases != CharacterRules::Unicode)], cases)
 }
 
 /// Returns true if the last argument of a call names rules for letters that make no difference for ASCII texts.
 pub(crate) fn ignores_cases_for_ascii(call: &Func) -> bool {
-    match Cases::of_argument(call.oid, call.args.last().and_then(Expr::as_const)) {
-        Cases::Unicode => false,
-        Cases::Ascii => true,
-        Cases::Of(collator) => !collator.is_turkic(),
+    match CharacterRules::of_argument(call.oid, call.args.last().and_then(Expr::as_const)) {
+        CharacterRules::Unicode => false,
+        CharacterRules::Ascii => true,
+        CharacterRules::Of(collator) => !collator.is_turkic(),
     }
 }
 
@@ -102,7 +102,7 @@ pub(crate) fn written_arguments(call: &Func) -> &[Expr] {
     let Some((last, rest)) = call.args.split_last() else { return &[] };
     let is_added = collation_in(last.ty).is_some()
         || (overrides::is_own(call.oid) && runtime::body(overrides::original(call.oid)).is_some())
-        || Cases::of_argument(call.oid, last.as_const()) != Cases::Unicode;
+        || CharacterRules::of_argument(call.oid, last.as_const()) != CharacterRules::Unicode;
     if is_added { rest } else { &call.args }
 }
 
@@ -157,29 +157,29 @@ pub(crate) fn put_in(
     names: &AnalyzerCatalog,
     env: &dyn Env,
     schemas: impl FnOnce() -> Vec<String>,
-) -> Result<Vec<Derived>> {
+) -> Result<Vec<ExprCollation>> {
     if !names.has_collations() && !is_affected(query, names) {
         return Ok(Vec::new());
     }
-    Derivation::new(names, Some(env), &schemas()).query(query)
+    CollationPass::new(names, Some(env), &schemas()).query(query)
 }
 
 /// Applies the collations of a stored expression that may read the old and the new row of the table with this oid.
 /// Returns what is known about the order of its values. Errors are as for [`put_in`].
-pub(crate) fn put_into_expression(expr: &mut Expr, table: u32, names: &AnalyzerCatalog) -> Result<Derived> {
-    Derivation::new(names, None, &[]).over_table(expr, table)
+pub(crate) fn put_into_expression(expr: &mut Expr, table: u32, names: &AnalyzerCatalog) -> Result<ExprCollation> {
+    CollationPass::new(names, None, &[]).over_table(expr, table)
 }
 
 /// Returns the collator of the values of a type, unless something else gives them a collation. The types of `names`
 /// must be registered on this thread.
 pub(crate) fn collator_of_type(of: u32, names: &AnalyzerCatalog) -> Option<Collator> {
-    Derivation::new(names, None, &[]).of_type(of).collator()
+    CollationPass::new(names, None, &[]).of_type(of).collator()
 }
 
 /// Applies the collations of a CHECK constraint of a domain whose values have the collation `own`. An error is put off
 /// until the constraint is checked.
 pub(crate) fn put_into_check(check: &mut Expr, own: Option<Collation>, names: &AnalyzerCatalog) {
-    if let Err(error) = Derivation::new(names, None, &[]).over_value(check, own) {
+    if let Err(error) = CollationPass::new(names, None, &[]).over_value(check, own) {
         *check = failing(Expr::new(ExprKind::Const(Value::Bool(true)), oid::BOOL), &error);
     }
 }

@@ -25,12 +25,12 @@ pub(super) const REFUSAL: u32 = KEY_FUNCTION + 7;
 /// The made-up oid of the function that is like [`REFUSAL`], but fails with 42P22 instead of 0A000.
 pub(super) const CONFLICT: u32 = KEY_FUNCTION + 8;
 
-type Body = fn(&Call<'_>, &[Value]) -> Result<Value>;
-/// Computes a function from its two arguments and its result type. Returns `None` if the [`Body`] must do it.
-type FastBody = fn(&Value, &Value, u32) -> Option<Value>;
+type Implementation = fn(&Call<'_>, &[Value]) -> Result<Value>;
+/// Computes a function from its two arguments and its result type. Returns `None` if the [`Implementation`] must do it.
+type FastImplementation = fn(&Value, &Value, u32) -> Option<Value>;
 
 /// The oid, the name that EXPLAIN shows, and the implementation of each function.
-const FUNCTIONS: [(u32, &str, Body); 9] = [
+const FUNCTIONS: [(u32, &str, Implementation); 9] = [
     (KEY_FUNCTION, "collation_key", |call, all| unary(call, all, Collator::keyed)),
     (PREFIX_FUNCTION, "with_sort_key", |call, all| unary(call, all, Collator::prefixed)),
     (UNPREFIXED, "without_sort_key", |call, all| unary(call, all, Collator::unprefixed)),
@@ -43,12 +43,12 @@ const FUNCTIONS: [(u32, &str, Body); 9] = [
 ];
 
 /// Returns the implementation of the function with this made-up oid.
-pub(crate) fn body(function: u32) -> Option<Body> {
+pub(crate) fn body(function: u32) -> Option<Implementation> {
     FUNCTIONS.get(function.checked_sub(KEY_FUNCTION)? as usize).map(|(_, _, body)| *body)
 }
 
 /// Returns a faster implementation of a function that runs for each row, if its first argument has the type `of`.
-pub(crate) fn fast_path(function: u32, of: u32) -> Option<FastBody> {
+pub(crate) fn fast_path(function: u32, of: u32) -> Option<FastImplementation> {
     match (function.checked_sub(OWN_FUNCTIONS)?, of) {
         (KEY_FUNCTION, oid::TEXT | oid::VARCHAR) => {
             Some(|text, id, _| Some(Value::Bytea(Collator::of_argument(id)?.key(text.as_str()?))))
