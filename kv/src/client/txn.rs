@@ -148,6 +148,10 @@ pub(crate) struct Inner {
     /// The timestamp of the transaction's first snapshot. It is `start_ts`, unless the snapshot was imported from
     /// another transaction or taken by [`Txn::with_late_snapshot`].
     first_snapshot: AtomicU64,
+    /// See [`Txn::writer_id`].
+    writer_id: AtomicU64,
+    /// The number of results of [`Txn::new_writer_id`] so far.
+    writer_count: AtomicU64,
     known: Arc<KnownReads>,
     pub(crate) begun: Instant,
     read_only: bool,
@@ -268,6 +272,8 @@ impl Txn {
             client,
             start_ts,
             first_snapshot: start_ts.0.into(),
+            writer_id: start_ts.0.into(),
+            writer_count: AtomicU64::new(0),
             known,
             begun,
             read_only,
@@ -610,6 +616,23 @@ impl Txn {
     /// savepoint, it cannot undo writes.
     pub fn lock_place(&self) -> LockPlace {
         LockPlace(self.inner.state.lock().locks.count())
+    }
+
+    /// Returns the number by which the caller marks the values that it writes now. It is the start timestamp, unless
+    /// [`Txn::set_writer_id`] has changed it.
+    pub fn writer_id(&self) -> u64 {
+        self.inner.writer_id.load(Ordering::Relaxed)
+    }
+
+    /// Sets the [`Txn::writer_id`] of all handles of the transaction.
+    pub fn set_writer_id(&self, id: u64) {
+        self.inner.writer_id.store(id, Ordering::Relaxed);
+    }
+
+    /// Returns a [`Txn::writer_id`] for a new subtransaction. It differs from the start timestamp in its highest bits.
+    pub fn new_writer_id(&self) -> u64 {
+        let number = self.inner.writer_count.fetch_add(1, Ordering::Relaxed) + 1;
+        self.inner.start_ts.0 ^ number.reverse_bits()
     }
 
     /// Creates a savepoint for [`Txn::roll_back_to`].

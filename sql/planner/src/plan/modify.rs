@@ -194,7 +194,7 @@ pub enum RowColumn {
     Ctid,
     /// The system column `xmin`.
     Xmin,
-    /// `xmax`: 1 for a row that was deleted or that ON CONFLICT has updated, otherwise 0.
+    /// `xmax`: the writer's `xmin` for a row that was deleted or that ON CONFLICT has updated, otherwise 0.
     Xmax,
 }
 

@@ -110,6 +110,7 @@ pub async fn rewrite(
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
     let reader = transaction.reader(gateway, &[old]).await?;
+    transaction.txn.iter().for_each(|txn| reader.set_writer_id(txn.writer_id()));
     let storage_id = gateway.new_ids(1).await?;
     rewrite.new.reset_storage(storage_id);
     if rewrite.keeps_visibility() {

@@ -68,6 +68,7 @@ impl Session {
         open.savepoints.push(Savepoint {
             name,
             place,
+            writer_id: txn.new_writer_id(),
             fills: Vec::new(),
             rows: txn.lock_place(),
             unlocking: None,
@@ -79,7 +80,17 @@ impl Session {
             settings,
             deferred,
         });
+        self.update_writer_id();
         Ok(())
+    }
+
+    /// Makes the rows that are written from now on get the `xmin` of the innermost subtransaction.
+    fn update_writer_id(&self) {
+        let State::Open(open) = &self.transaction.state else { return };
+        let Some(txn) = &open.txn else { return };
+        let id = open.savepoints.last().map_or(txn.start_ts().0, |savepoint| savepoint.writer_id);
+        txn.set_writer_id(id);
+        self.transaction.fills.tables().iter().for_each(|(_, filling)| filling.set_writer_id(id));
     }
 
     /// Runs RELEASE, which removes the savepoint and all later ones.
@@ -99,6 +110,7 @@ impl Session {
         open.read_only = read_only;
         self.portals.values_mut().for_each(|portal| portal.savepoints = portal.savepoints.min(at));
         self.backend.sequences.set_read_only(read_only);
+        self.update_writer_id();
         Ok(())
     }
 
@@ -180,12 +192,16 @@ impl Session {
             gateway.collect_indexes(indexes);
         }
         open.pending = restored.map(Arc::new);
+        if let Some(txn) = &open.txn {
+            open.savepoints[at].writer_id = txn.new_writer_id();
+        }
         if !moves.is_empty() {
             // ROLLBACK TO has restored some tables by copying them to new key prefixes. Record the new prefixes in the
             // savepoint, because the transaction may roll back to it again.
             let schema = DdlSavepoint::now(&gateway, open.pending.as_ref(), None).await;
             open.savepoints[at].schema = schema?;
         }
+        self.update_writer_id();
         self.rebase();
         catalog::user_types::learn(&self.snapshot());
         Ok(())

@@ -95,6 +95,8 @@ pub(super) struct ChangedSettings {
 pub(super) struct Savepoint {
     pub name: String,
     pub place: kv::Savepoint,
+    /// The [`Txn::writer_id`] of the subtransaction that follows the savepoint.
+    pub writer_id: u64,
     /// Running statements write newly created tables in separate KV transactions. This has a savepoint in each of them.
     /// It is empty except for the savepoint of a PL/pgSQL block with EXCEPTION.
     pub fills: Vec<(kv::Txn, kv::Savepoint)>,
@@ -347,6 +349,7 @@ impl Session {
             _ => return Ok((reader, None)),
         };
         let filling = self.gateway.client().begin().await?;
+        filling.set_writer_id(reader.main().writer_id());
         Ok((reader.with_unpublished(unpublished, filling.clone()), Some(filling)))
     }
 

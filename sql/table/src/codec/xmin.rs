@@ -1,12 +1,13 @@
 //! The values of the system column `xmin`, which clients use as a row version. Pure logic, without I/O.
 //!
-//! A transaction stores a hash of its start timestamp in each row that it writes. The commit timestamp would not do,
-//! because `RETURNING xmin` must give the final value before the commit.
+//! A transaction stores a hash of its start timestamp in each row that it writes, and each subtransaction a variant of
+//! it ([`Txn::writer_id`]). The commit timestamp would not do, because `RETURNING xmin` must give the final value before
+//! the commit.
 
 use catalog::error::SqlResult;
 use kv::Txn;
 use pg::Value;
-use proto::{Timestamp, version::Feature};
+use proto::version::Feature;
 
 use super::row::{self, Fields, Payload, StoredValue};
 
@@ -25,12 +26,12 @@ impl Xmin {
     /// field is being finalized. So all nodes store the field before any statement may read it.
     pub fn of_writer(txn: &Txn) -> Self {
         let is_stored = txn.client().pd().known_cluster_version().targets(Feature::RowVersions);
-        if is_stored { Xmin::hashed(txn.start_ts()) } else { Xmin::FROZEN }
+        if is_stored { Xmin::hashed(txn.writer_id()) } else { Xmin::FROZEN }
     }
 
-    /// Hashes a start timestamp to a number below 2^31, because some clients send it back as an `integer`.
-    fn hashed(start_ts: Timestamp) -> Self {
-        Xmin(((start_ts.0.wrapping_mul(MULTIPLIER) >> 33) as u32).max(Xmin::FROZEN.0 + 1))
+    /// Hashes a writer's id to a number below 2^31, because some clients send it back as an `integer`.
+    fn hashed(writer_id: u64) -> Self {
+        Xmin(((writer_id.wrapping_mul(MULTIPLIER) >> 33) as u32).max(Xmin::FROZEN.0 + 1))
     }
 
     /// Reads the `xmin` of a row's stored value. Fails with XX001 if the value is corrupt.
@@ -70,7 +71,7 @@ mod tests {
     fn a_row_keeps_its_xmin_beside_its_columns() {
         let columns = (1..=2).map(|id| ColumnDescriptor::new(id, format!("c{id}"), PgType::Float4.plain())).collect();
         let codec = TableCodec::new(&TableDescriptor::new(100, "t", columns, vec![0]));
-        let (row, xmin) = ([Datum::Float4(1.0), Datum::Float4(2.0)], Xmin::hashed(Timestamp(1 << 58)));
+        let (row, xmin) = ([Datum::Float4(1.0), Datum::Float4(2.0)], Xmin::hashed(1 << 58));
         let value = codec.stamped_value(&row, xmin).unwrap();
         assert_eq!(Xmin::of_row(&value).unwrap(), xmin);
         assert_eq!(codec.decode(&codec.key(&row).unwrap(), &value).unwrap(), row);
@@ -80,7 +81,7 @@ mod tests {
     #[test]
     fn writers_of_an_idle_cluster_get_different_values() {
         // On an idle cluster the logical part of each timestamp is 0, so their low bits repeat every 16 seconds.
-        let seconds = (0..2000u64).map(|second| Timestamp((1_800_000_000_000 + second * 1024) << 18));
+        let seconds = (0..2000u64).map(|second| (1_800_000_000_000 + second * 1024) << 18);
         assert_eq!(BTreeSet::from_iter(seconds.map(|start_ts| Xmin::hashed(start_ts).0)).len(), 2000);
     }
 }

@@ -169,7 +169,8 @@ impl<'a> ModifyTableCall<'a, '_> {
                 (RowColumn::Ctid, Row::Old(table, row)) => ctid(table, row, self.old_value())?,
                 (RowColumn::Xmin, Row::Stored(table, _)) => self.new_xmin(table).value(),
                 (RowColumn::Xmin, Row::Old(..)) => Xmin::of_row(self.old_value())?.value(),
-                (RowColumn::Xmax, _) => Value::Oid(xmax.into()),
+                (RowColumn::Xmax, Row::Stored(table, _) | Row::Old(table, _)) if xmax => self.new_xmin(table).value(),
+                (RowColumn::Xmax, _) => Value::Oid(0),
             };
             self.execution.set(*register, value);
         }
