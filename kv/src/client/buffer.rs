@@ -381,6 +381,12 @@ impl Buffer {
         Ok(())
     }
 
+    /// Returns the generation (sequence number) of the write that has deleted or moved the row that `key` originally
+    /// held, if the row has moved or another one has taken its key.
+    pub(crate) fn removal(&self, key: &[u8]) -> Option<u64> {
+        self.writes.get(key)?.departure().map(|(_, generation)| generation)
+    }
+
     pub(crate) fn lock(&mut self, key: Bytes) -> Result<(), Error> {
         if self.writes.contains_key(&key) {
             return Ok(());

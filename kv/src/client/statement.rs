@@ -42,6 +42,13 @@ impl Txn {
         }
     }
 
+    /// Returns whether the transaction has, since the current statement began, moved the committed row of `key` to
+    /// another key or replaced it with another row. Writes that were already sent to the stores are not seen.
+    pub fn has_displaced(&self, key: &[u8]) -> bool {
+        let removal = self.inner.state.lock().buffer.removal(key);
+        removal.is_some_and(|generation| self.change_in(generation) != OwnChange::None)
+    }
+
     /// Returns whether a write was made before the current statement (`OwnChange::None`), by it, or by a later
     /// statement. `generation` is the write's sequence number.
     pub(crate) fn change_in(&self, generation: u64) -> OwnChange {

@@ -7,9 +7,10 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use catalog::error::{SqlError, SqlResult};
-use kv::{LockedRow, OnLocked, RowLock, RowLockMode};
+use kv::{LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, Txn};
 use pg::tree::{LockStrength, WaitPolicy};
 use planner::plan::{LockRows, LockedTable};
+use proto::KeyRange;
 use table::{
     dead_rows::is_dead,
     write::locking::{RowVersion, concurrent_change, known_version, lock_error},
@@ -118,6 +119,10 @@ impl LockRowsState {
                 .get(&oid)
                 .ok_or_else(|| SqlError::internal("a locked row is in no table of its statement"))?;
             if session.reader.is_unpublished(member.storage_id) {
+                // Such a table needs no locks. But other statements may run between the rows of a cursor.
+                if self.wanted == 0 && execution.wait(has_changed_since(session.reader.txn(member.storage_id), &key))? {
+                    return Ok(false);
+                }
                 continue;
             }
             if is_dead(&key) {
@@ -167,6 +172,22 @@ async fn lock_row(
         true => locking.newer_version(txn, table, key, row, lock).await,
         false => locking.version(txn, table, key, row, lock).await,
     }
+}
+
+/// Returns whether the session has changed a row of an unpublished table since the statement of `txn` began. Each
+/// statement writes such a table through a KV transaction of its own, unless an enclosing statement writes it too.
+async fn has_changed_since(txn: &Txn, key: &Bytes) -> SqlResult<bool> {
+    if txn.has_spilled() || txn.own(key).is_some() {
+        return Ok(txn.own_change(key).is_some_and(|change| change != OwnChange::None));
+    }
+    let (now, range) = (txn.at_fresh_snapshot(), KeyRange::new(key.clone(), [key, &[0][..]].concat()));
+    let mut changes = now.changed_since(txn, range).await?;
+    while let Some(page) = changes.next_page().await? {
+        if !page.rows.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn mode(table: &LockedTable) -> RowLockMode {

@@ -2,19 +2,20 @@
 //!
 //! ```text
 //!   cursor      SELECT a FROM t               →  SELECT a, hidden address FROM t
-//!   statement   DELETE FROM t WHERE CURRENT OF c  →  DELETE FROM t WHERE row key = current_of('c', 't'::regclass)
+//!   statement   DELETE FROM t WHERE CURRENT OF c  →  DELETE FROM t WHERE row key = current_of('c', 't'::regclass, false)
 //! ```
 //!
 //! A row's address is its `tableoid` and its storage key. Where the primary key identifies the row as well, it serves
 //! instead, because indexes and the columnar engine can supply it.
 
-use rupg_analyze::{Expr, ExprKind, FromItem, Func, FuncForm, Query, Target, Var};
+use rupg_analyze::{Expr, ExprKind, FromItem, Func, FuncForm, Query, SubLinkKind, Target, Var};
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Value, oid};
 
 use crate::{
     functions::{current_of, overrides::plain_call},
     oids::OWN_FUNCTIONS,
+    parse::walk::visit,
     query::statement::Statement,
     tree::SecurityGate,
 };
@@ -48,12 +49,13 @@ fn column(relation: usize, attnum: i16, type_oid: u32) -> Expr {
 
 /// Replaces WHERE CURRENT OF by a condition on the row's storage key. Fails with 0A000 for a view.
 pub(crate) fn lower(query: &mut Query) -> Result<()> {
-    let mut is_found = false;
+    let (mut is_found, only) = (false, query.relations.first().is_some_and(|target| target.only));
     for filter in query.filter.iter_mut() {
         filter.each_mut(0, &mut |expr, depth| {
             if let (ExprKind::CurrentOf(cursor), 0) = (&expr.kind, depth) {
                 let table = Expr::new(ExprKind::Const(Value::Oid(cursor.table)), oid::OID);
-                let args = cursor.args.iter().take(1).cloned().chain([table]).collect();
+                let only = Expr::new(ExprKind::Const(Value::Bool(only)), oid::BOOL);
+                let args = cursor.args.iter().take(1).cloned().chain([table, only]).collect();
                 let key = Expr::new(ExprKind::Func(plain_call(OWN_FUNCTIONS + current_of::OID, args)), oid::BYTEA);
                 let equal = plain_call(BYTEA_EQUAL.1, vec![column(0, CTID, oid::BYTEA), key]);
                 expr.kind = ExprKind::Func(Func { form: FuncForm::Operator(BYTEA_EQUAL.0), ..equal });
@@ -97,6 +99,26 @@ impl Statement {
     /// hidden columns.
     pub fn cursor_tables(&self) -> Vec<CursorTable> {
         self.cursor_relations().map(|(_, table)| table).collect()
+    }
+
+    /// Returns whether PostgreSQL may be able to run this query backward although FlareDB's plan has a join or a
+    /// group at its top. PostgreSQL may sort where FlareDB reads an index, and makes no join of a scalar subquery.
+    pub fn may_scroll_by_another_plan(&self) -> bool {
+        let mut is_scalar = |expr: &Expr, _: usize| {
+            matches!(&expr.kind, ExprKind::SubLink(link) if matches!(link.kind, SubLinkKind::Expr)).then_some(())
+        };
+        let mut may_scroll = false;
+        visit(&self.query, &mut |query| {
+            may_scroll |=
+                !query.sort.is_empty() || query.exprs().into_iter().any(|expr| expr.find(0, &mut is_scalar).is_some());
+        });
+        may_scroll
+    }
+
+    /// If the first key of ORDER BY is a column, returns its position among the visible columns of its relation, from 0.
+    pub fn first_sort_column(&self) -> Option<usize> {
+        let key = self.query.targets.get(self.query.sort.first()?.target)?.expr.strip_implicit();
+        if let ExprKind::Var(var) = &key.kind { usize::try_from(var.attnum - 1).ok() } else { None }
     }
 
     /// Returns whether a cursor over this query takes its rows from a view or a subquery, whose tables have no hidden

@@ -1,5 +1,5 @@
-//! The internal function behind WHERE CURRENT OF. It takes a cursor's name and a table's oid, and asks the session for
-//! the storage key of the row that the cursor is on.
+//! The internal function behind WHERE CURRENT OF. It takes a cursor's name, a table's oid and whether the statement has
+//! ONLY, and asks the session for the storage key of the row that the cursor is on.
 
 use rupg_common::Result;
 use rupg_pgcatalog::builtin::ProcRow;
@@ -11,7 +11,7 @@ use crate::{Host, parse::json_subscripts};
 pub const NAME: &str = "current_of";
 /// The function's made-up `pg_proc.oid`. PostgreSQL has no function with this oid.
 pub(crate) const OID: u32 = 9955;
-const ARGUMENTS: &[u32] = &[oid::TEXT, oid::OID];
+const ARGUMENTS: &[u32] = &[oid::TEXT, oid::OID, oid::BOOL];
 
 /// Returns the function's `pg_proc` row. It is in no schema, so statements cannot call it by name.
 pub(crate) fn row(offset: u32, lang: u32) -> ProcRow {
@@ -20,7 +20,7 @@ pub(crate) fn row(offset: u32, lang: u32) -> ProcRow {
         name: NAME,
         namespace: 0,
         volatile: b's',
-        nargs: 2,
+        nargs: 3,
         argtypes: ARGUMENTS,
         rettype: oid::BYTEA,
         ..json_subscripts::row(offset, lang)

@@ -5,6 +5,7 @@
 //! nothing, and a correlated subquery or the inner side of a nested loop needs no parameters: it reads the outer registers.
 
 mod columnar;
+mod cursor;
 mod modify;
 mod node;
 mod recheck;

@@ -23,7 +23,7 @@ use super::{
     },
     query::RunningQuery,
     query_portal::QueryRows,
-    scroll::{CursorRows, forward_only},
+    scroll::forward_only,
 };
 use crate::{
     field::Field,
@@ -65,13 +65,15 @@ impl Session {
         // Force the executor. A key plan (direct key accesses) cannot scroll, nor lock rows only as they are fetched.
         let command = if matches!(declare.query, Command::Sql(_)) { Command::Rows } else { declare.query.clone() };
         let prepared = self.prepare_command(cursor.query.clone(), command, types)?;
-        let scroll = cursor.scroll.or(prepared.plan.locks_rows().then_some(false));
+        // As in PostgreSQL, `pg_cursors` shows the client's whole query string.
+        let shown = if self.is_in_function() { text.to_owned() } else { self.backend.current_query() };
+        let named = Some(self.named_now(&shown, true));
         let mut portal = Portal {
-            cursor: Some(CursorOptions { scroll, is_binary: cursor.binary, is_pinned: false }),
+            cursor: Some(CursorOptions { scroll: cursor.scroll, is_binary: cursor.binary, is_pinned: false }),
             hold: if cursor.hold { HoldState::Wanted } else { HoldState::No },
             is_paged: true,
             savepoints: self.transaction.savepoint_count(),
-            ..Portal::new(Arc::new(PreparedStatement { named: Some(self.named_now(text, true)), ..prepared }), params)
+            ..Portal::new(Arc::new(PreparedStatement { named, ..prepared }), params)
         };
         portal.progress = Progress::Running(Box::new(thread::block_on(self.start(&mut portal, false))??));
         self.portals.insert(cursor.name.clone(), portal);
@@ -90,8 +92,7 @@ impl Session {
         let plan = Arc::new(StatementPlan::query(QueryStatement::of_cursor(Arc::clone(&query)), query.catalog())?);
         let named = Some(self.named_now(query.text(), true));
         let prepared = Arc::new(PreparedStatement { named, ..PreparedStatement::new(query.text().to_string(), plan) });
-        let mut source =
-            QueryRows { query, running: Some(running), rows: CursorRows::new(scroll, &self.gateway.config().spill) };
+        let mut source = QueryRows::of_cursor(query, running, scroll, &self.gateway.config().spill);
         if source.query.writes {
             self.materialize(&mut source)?;
         }
@@ -331,7 +332,13 @@ impl Session {
                 .portals
                 .values_mut()
                 .filter(|portal| portal.hold == HoldState::Wanted && !matches!(portal.progress, Progress::Failed));
-            held.for_each(|portal| (portal.hold, portal.savepoints) = (HoldState::Stored, 0));
+            for portal in held {
+                (portal.hold, portal.savepoints) = (HoldState::Stored, 0);
+                if let Some(source) = portal.query_rows() {
+                    source.rows.hold();
+                    source.scan = None;
+                }
+            }
         }
         self.portals.retain(|_, portal| matches!(portal.hold, HoldState::Stored | HoldState::Done));
         Ok(())

@@ -268,7 +268,9 @@ impl StatementHost for SessionHost<'_> {
     ) -> pg::Result<()> {
         let query = self.cached_query(statement)?;
         self.query_request(query, |session| {
-            let options = self.nested_options(session, statement, scope)?;
+            // A cursor that locks rows locks only those that are fetched.
+            let demand = if query.locks_rows { Demand::About(1) } else { Demand::All };
+            let options = QueryOptions { demand, ..self.nested_options(session, statement, scope)? };
             let running = session.start_query(query.for_cursor(), parameters.to_vec(), options)?;
             session.open_cursor(name.to_owned(), running, scroll)
         })

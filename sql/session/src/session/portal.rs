@@ -159,6 +159,12 @@ impl Portal {
         if let Source::Query(rows) = &mut running.source { Some(rows) } else { None }
     }
 
+    /// Returns whether the portal is a cursor that can go back.
+    pub(super) fn is_scrollable(&self) -> bool {
+        let Progress::Running(running) = &self.progress else { return false };
+        matches!(&running.source, Source::Query(source) if source.rows.is_scrollable())
+    }
+
     /// Adjusts the command tag of a resumed portal: as in PostgreSQL, it counts only the rows of the last Execute.
     pub(super) fn count_resumed(&mut self, step: &mut Step) {
         match (step, &mut self.resumed_rows) {

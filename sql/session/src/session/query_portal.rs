@@ -11,6 +11,8 @@ use executor::{
     plan_cache::{CachedPlan, CachedQuery},
 };
 use pg::{CursorMotion, Value, WriteKind};
+use planner::plan::Plan;
+use table::{reader::Reader, spill::SpillSpace};
 
 use super::{
     RowShape, Session,
@@ -31,6 +33,8 @@ pub(super) struct QueryRows {
     /// The running query; `None` once it has returned all its rows.
     pub running: Option<RunningQuery>,
     pub rows: CursorRows,
+    /// For a cursor within its transaction: its plan and its view of the tables, which WHERE CURRENT OF consults.
+    pub scan: Option<Box<(Arc<Plan>, Reader)>>,
 }
 
 /// A portal's parameter values and chosen plan, once its tables are locked.
@@ -42,6 +46,18 @@ pub(super) struct BoundPlan {
 }
 
 impl QueryRows {
+    /// Creates the source of a cursor over `query`, which runs as `running`. `scroll` is an explicit SCROLL or NO SCROLL.
+    pub(super) fn of_cursor(
+        query: Arc<CachedQuery>,
+        running: RunningQuery,
+        scroll: Option<bool>,
+        space: &SpillSpace,
+    ) -> Self {
+        let plan = Arc::clone(running.executor.plan());
+        let rows = CursorRows::of_cursor(scroll, query.statement(), &plan, space);
+        QueryRows { query, rows, scan: Some(Box::new((plan, running.reader().clone()))), running: Some(running) }
+    }
+
     /// Returns whether no row is left to fetch.
     fn is_at_end(&self) -> bool {
         self.running.is_none() && self.rows.position() >= self.rows.count()
@@ -125,7 +141,11 @@ impl Session {
         let tag = statement.tag.map(str::to_owned).or_else(|| Some(write_tag(write_kind?, count)));
         result.tag = tag.map_or(Tag::Select, Tag::Fixed);
         if let Some(query) = statement.main_query().filter(|_| portal.plan.fields.is_some()) {
-            result.source = Source::Query(Box::new(QueryRows { query: Arc::clone(query), running: streamed, rows }));
+            let (query, space) = (Arc::clone(query), &self.gateway.config().spill);
+            result.source = Source::Query(Box::new(match (streamed, portal.cursor) {
+                (Some(running), Some(cursor)) => QueryRows::of_cursor(query, running, cursor.scroll, space),
+                (running, _) => QueryRows { query, running, rows, scan: None },
+            }));
         }
         if !portal.is_paged {
             self.fetch_batch(&mut result, None, &portal.formats)?;

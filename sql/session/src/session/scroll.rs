@@ -6,7 +6,8 @@
 //! ```
 
 use catalog::error::{SqlError, SqlResult, SqlState};
-use pg::{Value, eval::value_bytes};
+use pg::{Statement, Value, eval::value_bytes};
+use planner::plan::Plan;
 use table::spill::{RowStore, SpillSpace};
 
 /// A cursor with neither SCROLL nor NO SCROLL keeps its most recent rows for moving backward: between one and two times
@@ -16,8 +17,10 @@ const BACKWARD_BYTES: usize = 16 << 20;
 /// A cursor's stored rows and its position. The module documentation has the layout.
 #[derive(Debug)]
 pub(super) struct CursorRows {
-    /// `Some(true)` for SCROLL, `Some(false)` for NO SCROLL, and `None` if neither was given.
+    /// `Some(true)` for SCROLL, `Some(false)` if the cursor cannot go back, and `None` if it can without SCROLL.
     scroll: Option<bool>,
+    /// Whether going back would call a volatile function again in PostgreSQL, which the stored rows cannot reflect.
+    repeats_volatile_calls: bool,
     forgotten: u64,
     older: RowStore,
     newer: RowStore,
@@ -27,6 +30,9 @@ pub(super) struct CursorRows {
     address: Vec<Value>,
     /// Whether DELETE … WHERE CURRENT OF has run on that row.
     pub is_deleted: bool,
+    /// The storage key that WHERE CURRENT OF has found for that row, after other transactions' changes. It is empty if
+    /// they have deleted the row.
+    pub current_key: Option<Vec<u8>>,
 }
 
 /// Returns error 55000 for a backward move that the cursor cannot make.
@@ -39,6 +45,7 @@ impl CursorRows {
     pub fn new(scroll: Option<bool>, space: &SpillSpace) -> Self {
         CursorRows {
             scroll,
+            repeats_volatile_calls: false,
             forgotten: 0,
             older: RowStore::new(space),
             newer: RowStore::new(space),
@@ -46,7 +53,26 @@ impl CursorRows {
             position: 0,
             address: Vec::new(),
             is_deleted: false,
+            current_key: None,
         }
+    }
+
+    /// Creates the rows of a cursor that runs `statement` by `plan`. `scroll` is an explicit SCROLL or NO SCROLL.
+    /// Without either, the plan decides whether the cursor can go back, as in PostgreSQL.
+    pub fn of_cursor(scroll: Option<bool>, statement: &Statement, plan: &Plan, space: &SpillSpace) -> Self {
+        let runs_backward = scroll != Some(false) && plan.root.supports_backward_scan();
+        let may_scroll = || !statement.locks_rows() && (runs_backward || statement.may_scroll_by_another_plan());
+        let mut rows = CursorRows::new(scroll.or_else(|| (!may_scroll()).then_some(false)), space);
+        if runs_backward && !plan.root.is_repeatable {
+            statement.recall_functions();
+            rows.repeats_volatile_calls = plan.root.repeats_volatile_calls();
+        }
+        rows
+    }
+
+    /// Notes that COMMIT has stored the remaining rows. If none was read before, no function would be called again.
+    pub fn hold(&mut self) {
+        self.repeats_volatile_calls &= self.position > 0;
     }
 
     pub fn position(&self) -> u64 {
@@ -67,7 +93,7 @@ impl CursorRows {
     pub fn set_address(&mut self, address: impl Iterator<Item = Value>) {
         self.address.clear();
         self.address.extend(address);
-        self.is_deleted = false;
+        (self.is_deleted, self.current_key) = (false, None);
     }
 
     pub fn is_scrollable(&self) -> bool {
@@ -95,10 +121,14 @@ impl CursorRows {
     }
 
     /// Moves the cursor to `position`. Fails with 55000 for a backward move of a NO SCROLL cursor, or to a row that is
-    /// no longer stored.
+    /// no longer stored. Fails with 0A000 if the move would have to call a volatile function again.
     pub fn move_to(&mut self, position: u64) -> SqlResult<()> {
         if position < self.position && (!self.is_scrollable() || (self.forgotten > 0 && position <= self.forgotten)) {
             return Err(forward_only());
+        }
+        if position < self.position && self.repeats_volatile_calls {
+            let hint = "Declare the function STABLE, or put the query into a MATERIALIZED query of WITH.";
+            return Err(SqlError::unsupported("going back in a cursor that calls a volatile function").with_hint(hint));
         }
         self.position = position;
         Ok(())

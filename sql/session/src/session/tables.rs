@@ -126,7 +126,7 @@ impl Session {
                 ("statement", text(&named.statement)),
                 ("is_holdable", truth(cursor.hold != HoldState::No)),
                 ("is_binary", truth(cursor.cursor.is_some_and(|options| options.is_binary))),
-                ("is_scrollable", truth(cursor.cursor.is_some_and(|options| options.scroll != Some(false)))),
+                ("is_scrollable", truth(cursor.is_scrollable())),
                 ("creation_time", Datum::TimestampTz(named.at_us as i64)),
             ]);
         }

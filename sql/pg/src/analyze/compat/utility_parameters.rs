@@ -55,11 +55,14 @@ pub(crate) fn numbered(values: impl Iterator<Item = Argument>) -> Arguments {
     values.enumerate().map(|(at, value)| (vec![format!("${}", at + 1)], value)).collect()
 }
 
-/// Returns the SELECT of a CREATE TABLE AS, or `None` if `text` is another statement.
+/// Returns the SELECT of a CREATE TABLE AS or a DECLARE, or `None` if `text` is another statement.
 pub(crate) fn query_of(text: &str) -> Option<Node> {
-    let Node::CreateTableAsStmt(create) = parse(text).ok()?.pop()?.node else { return None };
-    let is_table = create.objtype == ObjectType::OBJECT_TABLE;
-    create.query.filter(|query| is_table && matches!(query, Node::SelectStmt(_)))
+    let query = match parse(text).ok()?.pop()?.node {
+        Node::CreateTableAsStmt(create) if create.objtype == ObjectType::OBJECT_TABLE => create.query,
+        Node::DeclareCursorStmt(declare) => declare.query,
+        _ => None,
+    };
+    query.filter(|query| matches!(query, Node::SelectStmt(_)))
 }
 
 fn value_of<'v>(expr: &Expr, parameters: &'v [Value]) -> Option<&'v Value> {
