@@ -222,7 +222,7 @@ impl Session {
                 self.assign(name, Some(value), false)
             });
         }
-        if self.transaction.status() != TransactionStatus::Idle || self.is_in_function() {
+        if self.transaction.status() != TransactionStatus::Idle || self.is_in_function() || self.in_implicit_block() {
             return self.set_modes(modes);
         }
         let message = "SET TRANSACTION can only be used in transaction blocks";
@@ -243,7 +243,8 @@ impl Session {
             (Some(name), value) if is_transaction_mode(name) => {
                 let value =
                     value.map_or_else(|| Settings::default().show(name).map(str::to_owned), |it| Ok(it.to_owned()))?;
-                self.set_transaction_mode(name, &value, self.in_block() || self.is_in_function())
+                let applies = self.in_block() || self.is_in_function() || self.in_implicit_block();
+                self.set_transaction_mode(name, &value, applies)
             }
             (Some(name), value) => self.assign(name, value, set.local),
             (None, _) => {
@@ -389,7 +390,11 @@ impl Session {
             return Err(SqlError::unsupported("EXECUTE of a statement that is no query or change"));
         }
         let mut portal = Portal { formats, is_paged, ..Portal::new(prepared, params) };
-        self.start(&mut portal, single).await
+        // A position would be one in the prepared text, which the client does not have at hand.
+        self.start(&mut portal, single).await.map_err(|mut error| {
+            error.position = None;
+            error
+        })
     }
 
     /// Runs PREPARE: plans the inner statement and stores it under its name.

@@ -42,6 +42,7 @@ impl Session {
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             self.open(false)?;
+            self.admit_write("CREATE TABLE AS", false)?;
             let (create, types, params) = self.resolve_execute(create, (types, params)).await?;
             let made = self.make_and_fill(&create, (&types, &params), false).await?;
             if single {

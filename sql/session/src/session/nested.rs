@@ -317,7 +317,7 @@ impl Session {
 
     /// Fails with 25001 in a transaction block and in a function. `command` names the statement for the message.
     pub(super) fn check_top_level(&self, command: &str) -> SqlResult<()> {
-        let place = match (self.in_block(), self.is_in_function()) {
+        let place = match (self.in_block() || self.in_implicit_block(), self.is_in_function()) {
             (true, _) => "run inside a transaction block",
             (false, true) => "be executed from a function",
             (false, false) => return Ok(()),

@@ -240,6 +240,12 @@ impl Session {
         }
     }
 
+    /// Returns whether the running statement is one of several in a Query message. Outside of an explicit transaction
+    /// block, these form an implicit one (PostgreSQL manual, 55.2.2.1).
+    pub(super) fn in_implicit_block(&self) -> bool {
+        split(&self.backend.current_query()).len() > 1
+    }
+
     /// Rolls back the implicit transaction after an error in a Query message.
     pub(super) fn end_implicit(&mut self) {
         if !self.in_block() {
