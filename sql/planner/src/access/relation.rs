@@ -63,6 +63,8 @@ pub struct PathGoal {
     pub rows: Option<f64>,
     /// Set if the first key of `order` is a distance that a vector index may deliver in approximate order.
     pub distance: Option<DistanceKey>,
+    /// Whether the consumer's results may depend on the order of rows that `order` leaves open, as a window's do.
+    pub observes_ties: bool,
 }
 
 /// A plan for a relation (an access path), chosen for the sort order and row count that a [`PathGoal`] asks for.

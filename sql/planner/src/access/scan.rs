@@ -40,6 +40,8 @@ const ENTRY_BYTES: f64 = 40.0;
 /// A leakproof condition may be tested before the row-level security conditions if it costs less than this many
 /// operator calls, as in PostgreSQL.
 const CHEAP_CALLS: u64 = 10;
+/// Up to this many rows, sorting the keys that an index has found costs next to nothing beside fetching the rows.
+const FEW_ROWS: f64 = 1000.0;
 
 /// The planner's view of one scanned table or leaf partition: its columns, indexes and estimates.
 pub(super) struct StoredTable {
@@ -114,7 +116,7 @@ impl StoredTable {
         }
         let mut best = planner.cheapest(indexes);
         if relation.sample.is_none() {
-            best = planner.or_nearest(best);
+            best = planner.in_table_order(planner.or_nearest(best));
         }
         let Candidate { mut access, filter, mut estimate, order } = best;
         estimate.width = catalog.estimator().width(planner.columns(&[]).map(|(id, _)| id));
@@ -276,6 +278,24 @@ impl<'a> ScanPlanner<'a> {
         }
         let order = IndexOrder { keys: 1, kept_characters: None };
         Candidate { access: Access::Nearest(scan), filter: self.conditions.clone(), estimate, order }
+    }
+
+    /// For a consumer that observes ties, makes a small range of a secondary index return its rows in the order of the
+    /// table. PostgreSQL's bitmap scan does so too, and the results then do not depend on which indexes exist.
+    fn in_table_order(&self, candidate: Candidate<'a>) -> Candidate<'a> {
+        let is_wanted = self.request.goal.observes_ties && self.request.goal.rows.is_none() && self.rows <= FEW_ROWS;
+        let Access::Index(scan) = &candidate.access else { return candidate };
+        let is_range = scan.bounds.index.is_some() && scan.bounds.equal.is_empty() && !scan.bounds.is_unbounded();
+        if !is_wanted || !is_range || scan.is_ordered || scan.is_index_only || !scan.later_bounds.is_empty() {
+            return candidate;
+        }
+        let access = Access::KeySet(KeySet::Index(scan.bounds.clone()));
+        Candidate {
+            access,
+            filter: self.conditions.clone(),
+            estimate: candidate.estimate,
+            order: IndexOrder::default(),
+        }
     }
 
     /// Returns whether the scan `other` should be favoured over a scan of a primary key prefix, such as a tenant id.

@@ -176,6 +176,15 @@ impl JoinGraph {
         let rows = goal.rows.filter(|_| end == goal.order.len() || !order.is_empty());
         // An unsorted scan satisfies no sort key of `goal`, unless all the keys are constant.
         reach[0] = if reach[0] == goal.order.len() { end } else { 0 };
-        (PathGoal { order, can_hash: goal.can_hash, rows, distance: goal.distance.clone() }, reach)
+        (
+            PathGoal {
+                order,
+                can_hash: goal.can_hash,
+                rows,
+                distance: goal.distance.clone(),
+                observes_ties: goal.observes_ties,
+            },
+            reach,
+        )
     }
 }

@@ -120,5 +120,6 @@ pub(super) fn of_joins(
     let order: Vec<_> = demand.order.iter().map_while(over_joins).collect();
     let rows = demand.rows.filter(|_| !order.is_empty() || demand.order.is_empty());
     demand.order.truncate(order.len());
-    (PathGoal { order, can_hash: demand.can_hash, rows, distance: None }, demand.order)
+    let observes_ties = !block.windows.is_empty() && block.grouping.is_none();
+    (PathGoal { order, can_hash: demand.can_hash, rows, distance: None, observes_ties }, demand.order)
 }
