@@ -45,6 +45,41 @@ impl AggregateCall {
             _ => Err(Error::internal("an expression is not a call of an aggregate")),
         })
     }
+
+    /// Finds the calls of user-defined aggregates that need no state of their own, because an earlier call has the same
+    /// inputs, transition function and initial value (manual, 38.12). Returns the positions of that earlier call and of
+    /// the later one.
+    pub fn shared_states<'a>(
+        calls: impl Iterator<Item = &'a AggregateCall>,
+        runtime: &Runtime<'_>,
+    ) -> Result<Vec<(usize, usize)>> {
+        let (mut owners, mut shared) = (Vec::<(usize, &Aggref, &transition::Transition)>::new(), Vec::new());
+        for (at, call) in calls.enumerate() {
+            let (State::Transition(state), ExprKind::Agg(own)) = (&call.function(runtime)?.initial, &call.expr().kind)
+            else {
+                continue;
+            };
+            if !state.is_shareable() || call.expr().children().into_iter().any(crate::tree::is_volatile) {
+                continue;
+            }
+            match owners.iter().find(|(_, other, others)| state.is_like(others) && has_same_inputs(own, other)) {
+                Some((owner, ..)) => shared.push((*owner, at)),
+                None => owners.push((at, &**own, state)),
+            }
+        }
+        Ok(shared)
+    }
+}
+
+fn has_same_inputs(one: &Aggref, other: &Aggref) -> bool {
+    let has_same_filter = match (&one.filter, &other.filter) {
+        (Some(own), Some(others)) => own.same(others),
+        (own, others) => own.is_none() && others.is_none(),
+    };
+    has_same_filter
+        && (one.nargs, one.args.len(), &one.order, &one.distinct)
+            == (other.nargs, other.args.len(), &other.order, &other.distinct)
+        && one.args.iter().zip(&other.args).all(|(own, others)| own.same(others))
 }
 
 /// A compiled call of an aggregate function.

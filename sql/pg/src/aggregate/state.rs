@@ -147,6 +147,13 @@ impl State {
 }
 
 impl Accumulator {
+    /// Takes over the inputs of a call with which this one [shares its state](super::AggregateCall::shared_states).
+    pub fn copy_state(&mut self, other: &Accumulator) {
+        if let (State::Transition(own), State::Transition(other)) = (&mut self.0, &other.0) {
+            own.copy_state(other);
+        }
+    }
+
     /// Returns true if the aggregate supports removing inputs with [`Accumulator::retreat`].
     pub fn is_invertible(&self) -> bool {
         match &self.0 {

@@ -20,6 +20,8 @@ struct SupportFunctions {
     collation: Option<u32>,
     has_initial_value: bool,
     is_unbounded: bool,
+    /// Whether the aggregate is user-defined, and other calls may share its state (`FINALFUNC_MODIFY`).
+    is_shareable: bool,
 }
 
 impl SupportFunctions {
@@ -72,7 +74,9 @@ impl Transition {
         let step = |function| support(function, &all, state_type);
         let of_last = if has_extra { &all[..] } else { &all[..1] };
         let last = (last != 0).then(|| support(last, of_last, result)).transpose()?;
+        let definition = Env::catalog(runtime).and_then(|all| all.aggregates().find(|it| it.function == row.fnoid));
         let functions = Arc::new(SupportFunctions {
+            is_shareable: definition.is_some_and(|it| it.finalmodify != b'w'),
             forward: step(forward)?,
             inverse: moving.map(|it| step(it.minvtransfn)).transpose()?,
             last: last.map(|function| (function, of_last.len())),
@@ -86,6 +90,24 @@ impl Transition {
 
     pub fn is_unbounded(&self) -> bool {
         self.functions.is_unbounded
+    }
+
+    pub fn is_shareable(&self) -> bool {
+        self.functions.is_shareable
+    }
+
+    /// Returns true if the same inputs give both aggregates the same state, and both may share it.
+    pub fn is_like(&self, other: &Self) -> bool {
+        let (own, others) = (&self.functions.forward, &other.functions.forward);
+        self.is_shareable()
+            && other.is_shareable()
+            && (own.row.oid, own.result) == (others.row.oid, others.result)
+            && self.state == other.state
+    }
+
+    /// Takes over the inputs of an aggregate that [is like](Transition::is_like) this one.
+    pub fn copy_state(&mut self, other: &Self) {
+        (self.state, self.count) = (other.state.clone(), other.count);
     }
 
     pub fn is_invertible(&self) -> bool {

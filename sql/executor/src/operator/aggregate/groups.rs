@@ -7,7 +7,7 @@
 use catalog::error::{SqlError, SqlResult};
 use pg::{
     Value,
-    aggregate::{Accumulator, AggregateInput},
+    aggregate::{Accumulator, AggregateCall, AggregateInput},
     eval::value_bytes,
 };
 use planner::plan::{Aggregate, ColumnId};
@@ -28,6 +28,8 @@ pub(super) struct InputRow {
     columns: Vec<ColumnId>,
     /// The evaluated arguments of each aggregate call.
     inputs: Vec<AggregateInput>,
+    /// The result of [`AggregateCall::shared_states`]. The later call of each pair gets no inputs.
+    shared_states: Vec<(usize, usize)>,
 }
 
 impl InputRow {
@@ -45,13 +47,16 @@ impl InputRow {
                 .filter(|column| keeps_all || node.header.output.contains(column))
                 .collect(),
             inputs: node.calls.iter().map(|_| AggregateInput::default()).collect(),
+            shared_states: AggregateCall::shared_states(node.calls.iter().map(|(_, call)| call), execution.runtime)?,
         })
     }
 
     #[inline]
     pub fn evaluate(&mut self, node: NodeRef<Aggregate>, execution: &mut Execution) -> SqlResult<()> {
-        for ((_, call), input) in node.calls.iter().zip(&mut self.inputs) {
-            call.function(execution.runtime)?.evaluate(execution, input).map_err(|error| execution.error(error))?;
+        for (at, ((_, call), input)) in node.calls.iter().zip(&mut self.inputs).enumerate() {
+            if self.shared_states.iter().all(|(_, sharer)| *sharer != at) {
+                call.function(execution.runtime)?.evaluate(execution, input).map_err(|error| execution.error(error))?;
+            }
         }
         Ok(())
     }
@@ -172,11 +177,18 @@ impl Groups {
 
     /// Computes a group's final aggregate values, and stores them in their output registers (value slots). The group's
     /// first row must already be loaded. Groups must be finished in the order of their numbers.
-    pub fn finish(&mut self, group: usize, node: NodeRef<Aggregate>, execution: &mut Execution) -> SqlResult<()> {
+    pub fn finish(
+        &mut self,
+        group: usize,
+        node: NodeRef<Aggregate>,
+        row: &InputRow,
+        execution: &mut Execution,
+    ) -> SqlResult<()> {
         let runtime = execution.runtime;
         for (at, (column, call)) in node.calls.iter().enumerate() {
+            let (earlier, later) = self.slots.split_at_mut(group * node.calls.len() + at + 1);
             let (function, Slot { accumulator, waiting }) =
-                (call.function(runtime)?, &mut self.slots[group * node.calls.len() + at]);
+                (call.function(runtime)?, &mut earlier[group * node.calls.len() + at]);
             function.begin_sorted(accumulator, *waiting, execution).map_err(|error| execution.error(error))?;
             if let Some(Some(sorter)) = self.sorters.get_mut(at) {
                 execution.record(node.header, |measured| measured.has_spilled |= sorter.has_spilled());
@@ -189,6 +201,9 @@ impl Groups {
                         function.advance(accumulator, function.values(&input, &[]).unwrap_or_default(), runtime)?;
                     }
                 }
+            }
+            for (_, sharer) in row.shared_states.iter().filter(|(owner, _)| *owner == at) {
+                later[sharer - at - 1].accumulator.copy_state(accumulator);
             }
             execution.set(*column, accumulator.finish(runtime)?);
         }

@@ -96,7 +96,7 @@ impl AggregateState {
             }
         }
         self.group.swap_first_row(0, row, execution);
-        self.group.finish(0, node, execution).map(|()| true)
+        self.group.finish(0, node, row, execution).map(|()| true)
     }
 
     #[inline]
@@ -126,7 +126,7 @@ impl AggregateState {
             if let Some(sets) = &node.grouping_sets {
                 enter_set(node, sets, *set, execution);
             }
-            return groups.finish(group, node, execution).map(|()| true);
+            return groups.finish(group, node, row, execution).map(|()| true);
         }
         Ok(false)
     }
