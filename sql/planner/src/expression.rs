@@ -140,3 +140,8 @@ pub(crate) fn rejects_null(condition: &Expr, is_null: &dyn Fn(ColumnId) -> bool)
         _ => propagates_null(condition, is_null),
     }
 }
+
+/// Returns whether `call` is an aggregate that sorts its inputs: one with DISTINCT, ORDER BY or WITHIN GROUP.
+pub(crate) fn sorts_rows(call: &Expr) -> bool {
+    matches!(&call.kind, ExprKind::Agg(call) if !call.order.is_empty() || !call.distinct.is_empty())
+}

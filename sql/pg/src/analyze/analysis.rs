@@ -137,6 +137,7 @@ fn drop_void_arguments(statement: &mut Node, declared: &[u32]) {
 /// two can differ if the statement has several mistakes, because rupg checks in a different order.
 fn first_error(statement: &Node, error: Error, analyse: impl Fn(&Node) -> Result<Query>) -> Error {
     let fails = |node: &Node| analyse(node).err();
+    let error = crate::compat::recursive_writes::error(statement, &error).unwrap_or(error);
     let error = in_lists::error_of_item(statement, &error, fails).map_or(error, pg15::worded);
     let error = pg15::later_cast_before(statement, fails).unwrap_or(error);
     let is_before = |nested: &Error| error.position().is_some_and(|place| nested.position() < Some(place));
@@ -232,6 +233,7 @@ impl Statement {
             match analysed.as_ref().err().and_then(json_subscripts::refused) {
                 Some(place) if json_subscripts::spell_out(node.to_mut(), place) => {}
                 _ if analysed.as_ref().is_err_and(|error| spell_out_row(node.to_mut(), error)) => {}
+                _ if analysed.is_err() && crate::compat::anonymous_rows::select_fields(node.to_mut()) => {}
                 _ => {
                     let analyse =
                         |node: &Node| rupg_analyze::analyze(node, &Runtime::naming(facts, &names), &parameters);
@@ -321,6 +323,7 @@ impl Statement {
         authorship: &Authorship,
     ) -> Result<Self> {
         nested_aggregate(&query).map_or(Ok(()), Err)?;
+        crate::compat::outer_references::check_lateral_target(&query)?;
         let mut refusal = None;
         if let Some(authority) = runtime.authority() {
             names.apply_casts(&mut query);
@@ -337,6 +340,7 @@ impl Statement {
         try_visit_mut(&mut query, |query| {
             function_alias::check(query)?;
             group_keys::check(query)?;
+            crate::compat::outer_references::check_direct_arguments(query)?;
             check_view_upsert(query, names)?;
             row_domains::check(query)?;
             query

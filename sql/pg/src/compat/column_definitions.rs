@@ -28,6 +28,8 @@ pub(crate) fn attach(relation: &mut Relation, takes_list: impl Fn(u32) -> bool) 
         rest = others;
         let func = match &mut call.kind {
             _ if !has_list => continue,
+            // The rows of other expressions are checked as they are returned.
+            ExprKind::Coalesce(_) => continue,
             ExprKind::Func(func) if takes_list(func.oid) => func,
             _ => return Err(crate::parse::parsed::not_yet("a column definition list for this function")),
         };

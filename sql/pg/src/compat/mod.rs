@@ -4,6 +4,7 @@
 //! rupg parses views, rules and function bodies internally. So a workaround that must act before analysis edits the SQL
 //! text, through [`source`]. The other workarounds change the analysed tree, or the values of a call.
 
+pub(crate) mod anonymous_rows;
 pub(crate) mod call_types;
 pub(crate) mod column_definitions;
 pub(crate) mod computed_fields;
@@ -16,8 +17,10 @@ pub(crate) mod merge_target;
 pub(crate) mod merged_columns;
 pub(crate) mod nested_domains;
 pub(crate) mod older_wording;
+pub(crate) mod outer_references;
 pub(crate) mod partition_keys;
 pub mod pg15;
+pub(crate) mod recursive_writes;
 pub(crate) mod renames;
 pub(crate) mod row_domains;
 pub(crate) mod row_expansion;

@@ -35,6 +35,10 @@ pub(super) fn of(error: &Error) -> Option<Error> {
     if let Some(hint) = error.hint().and_then(|hint| replaced(hint, &HINTS)) {
         return Some(error.clone().with_hint(hint));
     }
+    if ["WITH TIES cannot be specified", "SKIP LOCKED and WITH TIES"].iter().any(|own| error.message().starts_with(own))
+    {
+        return Some(error.clone().with_position(None));
+    }
     let is_of_definition = matches!(error.state().as_str(), "42P13" | "42803" | "42P20" | "0A000");
     let has_no_position = is_of_definition && WITHOUT_POSITION.iter().any(|end| error.message().ends_with(end));
     has_no_position.then(|| error.clone().with_position(None))

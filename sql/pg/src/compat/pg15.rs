@@ -66,6 +66,9 @@ pub(crate) fn worded(error: Error) -> Error {
     if let Some(refusal) = crate::extensions::base_type::catalog::refusal(&error) {
         return refusal;
     }
+    if let Some(refusal) = super::anonymous_rows::refusal(&error) {
+        return refusal;
+    }
     if let Some(older) = super::older_wording::of(&error) {
         return older;
     }
@@ -82,7 +85,10 @@ pub(crate) fn worded(error: Error) -> Error {
     }
     let hinted =
         |hint: String| Error::new(error.state(), error.message()).with_hint(hint).with_position(error.position());
-    if ["There is an entry", "There is a column named"].iter().any(|begin| detail.starts_with(begin)) {
+    if ["There is an entry", "There is a column named", "To use the hypothetical-set", "There is an ordered-set"]
+        .iter()
+        .any(|begin| detail.starts_with(begin))
+    {
         return hinted(detail.to_owned());
     }
     if ["Could not choose a best", "No aggregate function matches"].iter().any(|begin| detail.starts_with(begin)) {

@@ -3,15 +3,17 @@
 //! `generate_series`, `string_to_table` and SQL functions produce their values on demand. Any other call computes all
 //! values up front.
 
-use std::vec;
+use std::{sync::Arc, vec};
 
 use rupg_analyze::{Column, Expr, ExprKind};
 use rupg_common::Result;
 use rupg_func::{Call, SetKernel};
-use rupg_types::Value;
+use rupg_pgcatalog::builtin;
+use rupg_types::{Value, oid};
 
 use super::{Environment, LazyProgram, Scalar, function::Function};
 use crate::{
+    compat::column_definitions::{self, Field},
     functions::{overrides, sizes},
     runtime::ValueStream,
 };
@@ -34,6 +36,8 @@ pub struct SetCall {
     /// True if the call is in FROM rather than in a select list. In FROM, PostgreSQL always runs a function to
     /// completion.
     is_in_from: bool,
+    /// The columns with their base types, if the call may return anonymous rows with other fields.
+    checked_columns: Option<Arc<[Field]>>,
 }
 
 enum Program {
@@ -44,13 +48,21 @@ enum Program {
 impl SetCall {
     /// Creates a call in a select list. Its rows have one column, which may be a record.
     pub fn in_select_list(expr: Expr) -> Self {
-        SetCall { program: LazyProgram::new(expr), width: None, is_in_from: false }
+        SetCall { program: LazyProgram::new(expr), width: None, is_in_from: false, checked_columns: None }
     }
 
     /// Creates a call in FROM with these columns. An expression that is not set-returning yields one row.
     pub fn in_from(expr: Expr, columns: &[Column]) -> Self {
         let is_scalar = matches!(columns, [only] if only.ty == expr.ty);
-        SetCall { program: LazyProgram::new(expr), width: (!is_scalar).then_some(columns.len()), is_in_from: true }
+        let returns_any_row = match &expr.kind {
+            _ if is_scalar || expr.ty != oid::RECORD => false,
+            ExprKind::Func(call) => builtin::proc_by_oid(call.oid).is_some_and(|row| row.lang == crate::oids::SQL),
+            _ => true,
+        };
+        let field = |own: &Column| Field { name: String::new(), oid: rupg_func::base_type(own.ty), type_mod: -1 };
+        let checked_columns = returns_any_row.then(|| columns.iter().map(field).collect());
+        let width = (!is_scalar).then_some(columns.len());
+        SetCall { program: LazyProgram::new(expr), width, is_in_from: true, checked_columns }
     }
 
     /// Returns the function call as an expression.
@@ -85,6 +97,7 @@ impl SetCall {
             must_be_stored: self.is_in_from && matches!(source, Source::Stream { .. }),
             source,
             width: self.width,
+            checked_columns: self.checked_columns.clone(),
         })
     }
 }
@@ -95,15 +108,25 @@ pub struct SetRows {
     pub must_be_stored: bool,
     source: Source,
     width: Option<usize>,
+    checked_columns: Option<Arc<[Field]>>,
 }
 
 impl SetRows {
-    /// Replaces `row` by the next row; `false` at the end.
+    /// Replaces `row` by the next row; `false` at the end. Fails with 42804 for a row that does not fit the columns.
     pub fn next(&mut self, environment: &mut dyn Environment, row: &mut Vec<Value>) -> Result<bool> {
         row.clear();
         match self.source.next(environment)? {
             None => return Ok(false),
-            Some(Value::Record(record)) if self.width.is_some() => *row = record.values,
+            Some(Value::Record(record)) if self.width.is_some() => {
+                if let Some(columns) = &self.checked_columns
+                    && !record.types.iter().eq(columns.iter().map(|column| &column.oid))
+                {
+                    environment.runtime().activate();
+                    let types = Vec::from_iter(record.types.iter().copied().map(rupg_func::base_type));
+                    column_definitions::check(&types, columns)?;
+                }
+                *row = record.values;
+            }
             Some(value) => row.push(value),
         }
         if let Some(width) = self.width {

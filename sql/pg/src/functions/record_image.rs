@@ -55,6 +55,16 @@ fn order((of, left, right): (u32, &Value, &Value)) -> Result<Ordering> {
         }
         (oid::TEXT | oid::VARCHAR | oid::BPCHAR, Value::Text(left), Value::Text(right)) => left.cmp(right),
         (oid::BYTEA, Value::Bytea(left), Value::Bytea(right)) if of == oid::BYTEA => left.cmp(right),
+        // A point is two floats, whose bytes are stored with the lowest first.
+        (oid::POINT, ..) => {
+            let stored = |value: &Value| {
+                let mut bytes = Vec::new();
+                rupg_func::send(oid::POINT, value, &mut bytes)?;
+                bytes.chunks_mut(size_of::<f64>()).for_each(<[u8]>::reverse);
+                Ok::<_, Error>(bytes)
+            };
+            stored(left)?.cmp(&stored(right)?)
+        }
         _ => return Err(not_yet(&format!("the order of row images with a field of type {}", format_type(of)))),
     })
 }

@@ -10,7 +10,7 @@ use pg::{
 
 use super::{Binder, scope::GroupKey};
 use crate::{
-    expression::{Assignments, boolean},
+    expression::{Assignments, boolean, sorts_rows},
     logical::{Block, BlockOrigin, Grouping, LimitClause, WindowClause, inner_join},
     plan::{ColumnId, GroupingSets, SortKey},
 };
@@ -20,6 +20,7 @@ const MAX_GROUPING_SETS: usize = 4096;
 /// Subqueries nested deeper than this are not offered separately to the columnar engine. Each offered subquery needs a
 /// copy of its whole query tree, so memory use would grow quadratically with the depth.
 const MAX_ORIGIN_DEPTH: usize = 8;
+const MIXED_KEYS: &str = "Some of the datatypes only support hashing, while others only support sorting.";
 
 impl Binder<'_, '_> {
     pub(super) fn block(&mut self, query: &Query) -> SqlResult<Block> {
@@ -39,6 +40,10 @@ impl Binder<'_, '_> {
         if query.grouped {
             grouping.having = self.exprs(&query.having)?;
             grouping.calls = mem::take(&mut self.level.aggregates);
+            // As in PostgreSQL, an aggregate that sorts its inputs needs sorted groups.
+            if query.group.iter().any(|key| key.sort == 0) && grouping.calls.iter().any(|(_, call)| sorts_rows(call)) {
+                return Err(not_implementable("GROUP BY", MIXED_KEYS));
+            }
             grouping.sets = self.grouping_sets(query)?;
             // Without group keys and aggregates the result does not depend on the input rows. So, like PostgreSQL, skip
             // reading them by adding WHERE false.
@@ -228,7 +233,7 @@ pub(super) fn check_comparable<'k>(
     if keys.clone().into_iter().all(|key| key.sort != 0) || keys.into_iter().all(|key| key.hashable) {
         return Ok(());
     }
-    Err(not_implementable(clause, "Some of the datatypes only support hashing, while others only support sorting."))
+    Err(not_implementable(clause, MIXED_KEYS))
 }
 
 pub(super) fn not_implementable(clause: &str, detail: &str) -> SqlError {

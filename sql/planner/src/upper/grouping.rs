@@ -2,7 +2,6 @@
 
 use pg::{
     aggregate::AggregateCall,
-    tree::{Expr, ExprKind},
     window::{WindowCall, WindowFrame},
 };
 
@@ -13,7 +12,7 @@ use super::{
 };
 use crate::{
     cost,
-    expression::Assignments,
+    expression::{Assignments, sorts_rows},
     logical::{Block, Grouping, WindowClause},
     plan::{Aggregate, Node, NodeKind, Window},
     state::PlannerState,
@@ -47,10 +46,6 @@ pub(super) fn aggregate(state: &mut PlannerState, input: Stream, block: &Block, 
     let aggregate = Aggregate { input: input.node, keys: keys.clone(), is_sorted, calls, grouping_sets: sets.clone() };
     let order = input.order.into_iter().take_while(|key| is_sorted && keys.contains(key)).collect();
     Stream { node: Node::new(NodeKind::Aggregate(aggregate), estimate), order }
-}
-
-fn sorts_rows(call: &Expr) -> bool {
-    matches!(&call.kind, ExprKind::Agg(call) if !call.order.is_empty() || !call.distinct.is_empty())
 }
 
 fn calls_cost(state: &PlannerState, calls: &Assignments) -> f64 {
