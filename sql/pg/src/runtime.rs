@@ -349,6 +349,9 @@ impl rupg_func::Session for Runtime<'_> {
         VERSION.to_owned()
     }
     fn setting(&self, name: &str) -> Option<String> {
+        if name == crate::collation::LetterRules::SETTING {
+            return self.names()?.collations.default.ctype.name().map(str::to_owned);
+        }
         let now = self.host.value_settings();
         match name.to_ascii_lowercase().as_str() {
             "timezone" => Some(now.as_ref().map_or(&self.facts.zone, |now| &now.zone).name().to_owned()),

@@ -255,6 +255,10 @@ impl Binder<'_> {
             let expr = function::call(known.body, Kernel::Distance(distance), self.scalars(&call.args)?, form);
             return Ok(Some(ArrowEncoding { expr, form }));
         }
+        // The interpreter compares collated texts without computing their keys.
+        if pg::collation::Collator::of_comparison(call).is_some() {
+            return Ok(None);
+        }
         if let ([a, b], Some(operator)) = (&call.args[..], compare::operator(call.oid)) {
             return Ok(compare::compared(operator, &self.scalar(a)?, &self.scalar(b)?).map(truth));
         }

@@ -584,7 +584,8 @@ impl AnalyzerCatalog {
         }
         self.set_domain_collation(&changed, collation);
         detached.map_or(Ok(()), |detached| detached.attach(&mut changed))?;
-        linked.map_or(Ok(()), |linked| linked.mend(&mut changed))?;
+        let rules = crate::collation::LetterRules::of_collation(self.collations.default);
+        linked.map_or(Ok(()), |linked| linked.mend(&mut changed, rules))?;
         extensions::base_type::catalog::check(&parsed.node, &changed)?;
         changed.commit_enums();
         self.set_catalog(changed);

@@ -6,7 +6,8 @@ use super::{Collator, LocaleProvider};
 use crate::parse::parsed::not_yet;
 
 impl Collator {
-    fn is_icu(self) -> bool {
+    /// Returns true for a collator of ICU, as opposed to one of a locale of the C library.
+    pub(crate) fn is_icu(self) -> bool {
         self.definition().is_some_and(|own| own.provider == LocaleProvider::Icu)
     }
 

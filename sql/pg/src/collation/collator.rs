@@ -2,6 +2,7 @@
 
 use std::{
     cell::Cell,
+    cmp::Ordering,
     fmt,
     sync::{PoisonError, RwLock},
 };
@@ -164,6 +165,16 @@ impl Collator {
         key
     }
 
+    /// Compares two texts as their [keys](Collator::key) compare, but computes these only if the locale finds a tie.
+    pub(crate) fn compare(self, left: &str, right: &str) -> Ordering {
+        let order = match &self.0.rules {
+            _ if left == right => return Ordering::Equal,
+            CollatorRules::Locale(_, collator) => collator.compare(left, right),
+            CollatorRules::Fields(_) => Ordering::Equal,
+        };
+        order.then_with(|| self.key(left).cmp(&self.key(right)))
+    }
+
     /// Returns the text within a [`Collator::key`] of a deterministic collation.
     pub fn text_in(key: &[u8]) -> Option<&[u8]> {
         key.get(key.iter().rposition(|byte| *byte == 0)? + 1..)
@@ -218,6 +229,7 @@ mod tests {
         let texts = ["", "$b", "1-1", "11", "a", "A", " ab", "a b", "a-b", "a_b", "a’b", "ab", "ab.", "aB", "äb", "_z"];
         for pair in texts.windows(2) {
             assert!(collator.key(pair[0]) < collator.key(pair[1]), "{pair:?}");
+            assert!(collator.compare(pair[0], pair[1]).is_lt(), "{pair:?}");
         }
         let long = |before: usize| collator.key(&format!("{}-{}", "a".repeat(before), "a".repeat(600 - before)));
         assert!((0..600).all(|before| long(before) < long(before + 1)));

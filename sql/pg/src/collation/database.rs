@@ -2,7 +2,7 @@
 
 use rupg_common::{Error, Result, SqlState};
 
-use super::{Collation, CollationDefinition, DEFAULT, LocaleProvider};
+use super::{Collation, CollationDefinition, DEFAULT, LetterRules, LocaleProvider};
 use crate::parse::parsed::not_yet;
 
 /// The locale of a database, as `pg_database` shows it.
@@ -38,11 +38,14 @@ impl DatabaseLocale {
 
     /// Returns the collation "default". The locale must have passed [`DatabaseLocale::check`].
     pub fn collation(&self) -> Result<Collation> {
+        let classes = CollationDefinition::new(LocaleProvider::Libc, &self.ctype);
+        let ctype = LetterRules::of_locale(&classes);
         if let Some(locale) = &self.icu {
-            return Collation::new(DEFAULT, &CollationDefinition::new(LocaleProvider::Icu, locale));
+            let order = Collation::new(DEFAULT, &CollationDefinition::new(LocaleProvider::Icu, locale))?;
+            return Ok(Collation { ctype, ..order });
         }
         let order = Collation::new(DEFAULT, &CollationDefinition::new(LocaleProvider::Libc, &self.collate))?;
-        Ok(Collation { is_ascii: CollationDefinition::new(LocaleProvider::Libc, &self.ctype).is_ascii(), ..order })
+        Ok(Collation { is_ascii: classes.is_ascii(), ctype, ..order })
     }
 
     /// Fails with 42809 for an unknown name of the C library, with 22023 for an invalid one of ICU, and with 0A000 for

@@ -14,9 +14,12 @@
 mod cases;
 mod collator;
 mod database;
+mod letters;
 mod locale;
 mod predefined;
 mod values;
+
+use std::cmp::Ordering;
 
 use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query, SetOp, SetTree, SortGroup};
 use rupg_common::Result;
@@ -24,6 +27,7 @@ use rupg_types::{Value, oid};
 
 pub use collator::{Collator, KEY_VERSION};
 pub use database::DatabaseLocale;
+pub use letters::LetterRules;
 pub use locale::{CollationDefinition, LocaleProvider};
 pub use predefined::{PredefinedCollation, predefined};
 pub(crate) use values::{TextForm, is_row, key_type, scalar_type};
@@ -46,6 +50,13 @@ pub(crate) const PREFIX_FUNCTION: u32 = KEY_FUNCTION + 1;
 /// above all oids.
 const FIRST_COLLATED_SORT: u32 = 3_500_000_000;
 
+/// Tells whether the order of two values satisfies a comparison operator.
+pub type OrderTest = fn(Ordering) -> bool;
+
+/// The `pg_proc.oid` of `<`, `<=`, `>` and `>=` for `bytea`, each with its test.
+const BYTEA_COMPARISONS: [(u32, OrderTest); 4] =
+    [(1949, Ordering::is_lt), (1950, Ordering::is_le), (1951, Ordering::is_gt), (1952, Ordering::is_ge)];
+
 /// A collation, as analysis needs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Collation {
@@ -55,6 +66,8 @@ pub struct Collation {
     pub collator: Option<Collator>,
     /// Only ASCII letters have a case and a character class, as under "C".
     pub is_ascii: bool,
+    /// For the collation of a database: the rules of its LC_CTYPE, which an ICU locale does not replace.
+    pub ctype: LetterRules,
 }
 
 /// What the rupg library does not know about a column of a view.
@@ -69,19 +82,20 @@ pub struct ViewColumn {
 impl Default for Collation {
     /// The collation of a database without a locale.
     fn default() -> Self {
-        Collation { oid: DEFAULT, collator: None, is_ascii: false }
+        Collation { oid: DEFAULT, collator: None, is_ascii: false, ctype: LetterRules::Unicode }
     }
 }
 
 impl Collation {
     /// The collation "C".
-    pub(crate) const BYTEWISE: Collation = Collation { oid: C, collator: None, is_ascii: true };
+    pub(crate) const BYTEWISE: Collation =
+        Collation { oid: C, collator: None, is_ascii: true, ctype: LetterRules::Unicode };
 
     /// Creates the collation with this oid. Fails with 22023 for an invalid locale, and with 0A000 for an option that
     /// the collator lacks.
     pub fn new(oid: u32, definition: &CollationDefinition) -> Result<Self> {
         let collator = (!definition.is_bytewise()).then(|| Collator::new(definition)).transpose()?;
-        Ok(Collation { oid, collator, is_ascii: definition.is_ascii() })
+        Ok(Collation { oid, collator, is_ascii: definition.is_ascii(), ..Collation::default() })
     }
 
     /// Returns false if texts with different bytes may be equal.
@@ -107,6 +121,27 @@ impl Collator {
     /// If `expr` was built by [`Collator::key_of`], returns the operand and the collator.
     pub fn of_key(expr: &Expr) -> Option<(&Expr, Collator)> {
         Self::of_call(expr, KEY_FUNCTION)
+    }
+
+    /// If `call` tests the order of two keys of plain texts under a deterministic collation, returns the texts, their
+    /// collator, and the test of their order. Comparing texts stops at their first difference, so it is much faster than
+    /// computing both keys.
+    pub fn of_comparison(call: &Func) -> Option<([Expr; 2], Collator, OrderTest)> {
+        let (_, test) = BYTEA_COMPARISONS.into_iter().find(|(function, _)| *function == call.oid)?;
+        let [left, right] = &call.args[..] else { return None };
+        let (_, collator) = Self::of_key(left).or_else(|| Self::of_key(right))?;
+        let text_of = |key: &Expr| match (Self::of_key(key), key.as_const()) {
+            (Some((text, own)), _) => {
+                (own == collator && matches!(text.ty, oid::TEXT | oid::VARCHAR)).then(|| text.clone())
+            }
+            (_, Some(Value::Bytea(key))) => {
+                let text = str::from_utf8(Collator::text_in(key)?).ok().filter(|text| collator.key(text) == *key)?;
+                Some(Expr::new(ExprKind::Const(Value::text(text)), oid::TEXT))
+            }
+            _ => None,
+        };
+        collator.is_deterministic().then_some(())?;
+        Some(([text_of(left)?, text_of(right)?], collator, test))
     }
 
     /// If `expr` is the argument of a collated `min` or `max`, returns the argument as written and the collator.

@@ -28,7 +28,12 @@ fn fields(selection: &A_Indirection) -> Option<&List> {
 fn selected_field(node: &Node) -> Option<Node> {
     let Node::A_Indirection(selection) = node else { return None };
     let (Some(Node::String(name)), rest) = selection.indirection.split_first()? else { return None };
-    let field = fields(selection)?.get(position(name)?)?.clone()?;
+    let (mut others, at) = (fields(selection)?.clone(), position(name)?);
+    let field = others.get_mut(at)?.take()?;
+    // The other fields are dropped, so they must have no aggregate or set-returning function, which shapes the result.
+    let mut has_call = false;
+    each_node(&mut Node::List(others), &mut |part| has_call |= matches!(part, Node::FuncCall(_)));
+    (!has_call).then_some(())?;
     let remaining = |field| A_Indirection { arg: Some(field), indirection: rest.to_vec() };
     Some(if rest.is_empty() { field } else { Node::A_Indirection(Box::new(remaining(field))) })
 }

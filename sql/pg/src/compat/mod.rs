@@ -6,6 +6,7 @@
 
 pub(crate) mod anonymous_rows;
 pub(crate) mod call_types;
+pub(crate) mod collated_literals;
 pub(crate) mod column_definitions;
 pub(crate) mod computed_fields;
 pub(crate) mod conflict_defaults;

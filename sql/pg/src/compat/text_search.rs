@@ -1,11 +1,13 @@
-//! Text search under `LC_CTYPE` "C.UTF-8". The rupg library's parser treats every non-ASCII character as a letter
-//! without case.
+//! Text search under the database's `LC_CTYPE`. The rupg library's parser treats every non-ASCII character as a letter
+//! without case, which is right only for "C".
 //!
-//! So texts are folded first: letters to lower case, and punctuation to a separator.
+//! So for other locales, texts are folded first: letters to lower case, and punctuation to a separator.
 
 use rupg_common::{Error, Result};
 use rupg_func::Call;
 use rupg_types::{Record, Value, oid, unicode::zero_width};
+
+use crate::collation::LetterRules;
 
 /// A character that separates words and has no meaning in a query, a URL or JSON.
 const SEPARATOR: char = '\x7f';
@@ -36,7 +38,22 @@ pub(crate) fn input_of(function: u32) -> Option<Input> {
 
 /// Converts to lower case like `towlower`: one character, regardless of context.
 pub(crate) fn lower(letter: char) -> char {
-    letter.to_lowercase().next().unwrap_or(letter)
+    LetterRules::Unicode.lower(letter)
+}
+
+/// Replaces each `I` of a text with `ı`, except in addresses, paths and tags, which the parser knows only in ASCII.
+fn with_dotless_i(text: &str) -> String {
+    let is_address = |word: &str| {
+        word.contains(['@', '/', '<'])
+            || word.split('.').skip(1).any(|rest| rest.starts_with(|first: char| first.is_ascii_alphanumeric()))
+    };
+    let words = text.split_inclusive(char::is_whitespace);
+    words.map(|word| if is_address(word) { word.to_owned() } else { word.replace('I', "ı") }).collect()
+}
+
+/// Converts a token of the parser to lower case, as [`with_folded`] does for a whole text.
+pub(crate) fn folded_token(token: &str, rules: LetterRules) -> String {
+    if rules == LetterRules::Turkic { LetterRules::Unicode.fold(&with_dotless_i(token)) } else { rules.fold(token) }
 }
 
 fn fold(sign: char, input: Input) -> char {
@@ -69,11 +86,18 @@ pub(crate) fn with_folded(
     body: &dyn Fn(&[Value]) -> Result<Value>,
 ) -> Result<Value> {
     let input = input_of(function).ok_or_else(|| Error::internal(format!("function {function} takes no text")))?;
+    let rules = LetterRules::of_session(call.session);
+    if rules == LetterRules::Ascii {
+        return body(arguments);
+    }
     let (mut folded, mut is_changed) = (arguments.to_vec(), false);
     for (value, of) in folded.iter_mut().zip(call.args) {
         let Value::Text(text) = value else { continue };
         if *of == oid::JSON {
             *text = without_unicode_escapes(text);
+        }
+        if rules == LetterRules::Turkic {
+            *text = with_dotless_i(text);
         }
         if !text.is_ascii() {
             *text = text.chars().map(|sign| fold(sign, input)).collect();
@@ -91,7 +115,8 @@ pub(crate) fn with_folded(
 /// punctuation is replaced with a separator character for the rupg library's parser, and restored in the tokens.
 pub(crate) fn split(function: u32, call: &Call<'_>, parser: &Value, text: &str) -> Result<Vec<(i32, String)>> {
     let kernel = rupg_func::set_kernel(function).ok_or_else(|| Error::internal("ts_parse has no body"))?;
-    let separates = |sign: char| fold(sign, Input::Headline) == SEPARATOR;
+    let has_classes = LetterRules::of_session(call.session) != LetterRules::Ascii;
+    let separates = |sign: char| has_classes && fold(sign, Input::Headline) == SEPARATOR;
     let folded = String::from_iter(text.chars().map(|sign| if separates(sign) { SEPARATOR } else { sign }));
     let mut originals = text.chars().filter(|sign| separates(*sign));
     let mut restore = |sign: char| if sign == SEPARATOR { originals.next().unwrap_or(sign) } else { sign };

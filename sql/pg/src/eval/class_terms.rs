@@ -19,6 +19,7 @@ use rupg_types::{Value, oid};
 use super::{has_stored_sort_key, stored_sort_key};
 use crate::{
     Runtime,
+    collation::LetterRules,
     extensions::{self, ltree, pg_trgm},
     values::{
         keys,
@@ -33,7 +34,11 @@ const MAX_TERM_BYTES: usize = 200;
 pub fn trigrams(value: &Value) -> Result<BTreeSet<Vec<u8>>> {
     let mut all = terms::of(oid::TEXT, value)?;
     if let Value::Text(text) = value {
-        all.extend(pg_trgm::trigrams(text));
+        all.extend(pg_trgm::trigrams(text, LetterRules::Unicode));
+        // An index does not know its database's LC_CTYPE, so it also has the trigrams under "C".
+        if !text.is_ascii() {
+            all.extend(pg_trgm::trigrams(text, LetterRules::Ascii));
+        }
     }
     Ok(all)
 }
@@ -82,7 +87,8 @@ pub fn search_trigrams(operator: &str, operand: &Value, runtime: &Runtime<'_>) -
     let (Some(setting), Value::Text(text)) = (threshold_of(operator), operand) else {
         return terms::search(oid::TEXT, operator, operand);
     };
-    let (threshold, wanted) = (pg_trgm::threshold_in(runtime, setting).ok()?, pg_trgm::trigrams(text));
+    let rules = Some(LetterRules::of_session(runtime)).filter(|rules| *rules != LetterRules::Turkic)?;
+    let (threshold, wanted) = (pg_trgm::threshold_in(runtime, setting).ok()?, pg_trgm::trigrams(text, rules));
     // With a given number of common trigrams, a text is most similar if it has no others.
     match (0..=wanted.len()).find(|common| pg_trgm::share(*common, wanted.len(), *common) >= threshold) {
         Some(0) => None,

@@ -15,7 +15,7 @@ use super::{
     function::Function,
     node::{Node, inspect_pair, malformed, values},
 };
-use crate::{Runtime, functions::overrides, parse::parsed::not_yet, tree::Volatility};
+use crate::{Runtime, collation::Collator, functions::overrides, parse::parsed::not_yet, tree::Volatility};
 
 /// Compiles expressions into trees of closures.
 #[derive(Clone, Copy)]
@@ -117,6 +117,14 @@ impl<'a> Compiler<'a> {
         if call.retset {
             let message = "set-valued function called in context that cannot accept a set";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        if let Some(([left, right], collator, test)) = Collator::of_comparison(call) {
+            let texts = [self.compile(&left)?, self.compile(&right)?];
+            return Ok(Node::predicate(move |scope| {
+                inspect_pair(&texts, scope, |left, right, _| {
+                    Ok(left.as_str().zip(right.as_str()).map(|(left, right)| test(collator.compare(left, right))))
+                })
+            }));
         }
         // A cast function may return a type that is only binary-compatible with the cast's target. For example, the
         // cast from `int2` to `oid` calls `int4(int2)`.

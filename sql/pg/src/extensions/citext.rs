@@ -6,8 +6,12 @@ use rupg_func::Call;
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
-use super::{Extension, array, base_type::BaseType, invalid, number, text};
-use crate::parse::regex_locale;
+use super::{
+    Extension, array,
+    base_type::{self, BaseType},
+    invalid, number, text,
+};
+use crate::{collation::LetterRules, parse::regex_locale};
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "citext",
@@ -20,17 +24,17 @@ pub(super) const EXTENSION: Extension = Extension {
         input: |text| Ok(text.to_owned()),
         receive: |bytes| Ok(bytes.text()?.to_owned()),
         send: |text| Ok(text.into()),
-        sort_key: |text| Ok(fold(text)),
-        canonical: |text| Ok(fold(text)),
+        sort_key: |text| Ok(LetterRules::Unicode.fold(text)),
+        canonical: |text| Ok(LetterRules::Unicode.fold(text)),
         modifier: None,
         casts_from: &[],
         casts_to: &[],
     }],
     functions: &[
-        ("citext_smaller", |_, arguments| Ok(first_if(arguments, String::lt))),
-        ("citext_larger", |_, arguments| Ok(first_if(arguments, String::gt))),
-        ("citext_strpos", |_, arguments| {
-            let [whole, part] = [0, 1].map(|at| fold(text(arguments, at)));
+        ("citext_smaller", |call, arguments| Ok(first_if(call, arguments, String::lt))),
+        ("citext_larger", |call, arguments| Ok(first_if(call, arguments, String::gt))),
+        ("citext_strpos", |call, arguments| {
+            let [whole, part] = [0, 1].map(|at| rules_of(call).fold(text(arguments, at)));
             Ok(Value::Int4(whole.find(&part).map_or(0, |at| whole[..at].chars().count() as i32 + 1)))
         }),
         ("citext_replace", replace),
@@ -46,18 +50,47 @@ pub(super) const EXTENSION: Extension = Extension {
 
 /// Lower-cases a letter as the locale C.UTF-8 does: always to one letter, regardless of context.
 pub(super) fn fold_letter(letter: char) -> char {
-    letter.to_lowercase().next().unwrap_or(letter)
+    LetterRules::Unicode.lower(letter)
 }
 
-fn fold(text: &str) -> String {
-    text.chars().map(fold_letter).collect()
+static ASCII_TYPE: BaseType = BaseType {
+    sort_key: |text| Ok(LetterRules::Ascii.fold(text)),
+    canonical: |text| Ok(LetterRules::Ascii.fold(text)),
+    modifier: None,
+    ..EXTENSION.types[0]
+};
+
+static TURKIC_TYPE: BaseType = BaseType {
+    sort_key: |text| Ok(LetterRules::Turkic.fold(text)),
+    canonical: |text| Ok(LetterRules::Turkic.fold(text)),
+    modifier: None,
+    ..EXTENSION.types[0]
+};
+
+/// Returns the type to install for `base` in a database whose collation has these rules. Only `citext` has variants.
+pub(super) fn variant(base: &'static BaseType, rules: LetterRules) -> &'static BaseType {
+    match rules {
+        LetterRules::Ascii if base.is_text => &ASCII_TYPE,
+        LetterRules::Turkic if base.is_text => &TURKIC_TYPE,
+        _ => base,
+    }
+}
+
+/// Returns the rules of the [`variant`] that a function's first argument has.
+fn rules_of(call: &Call<'_>) -> LetterRules {
+    match call.args.first().and_then(|of| base_type::within(*of)) {
+        Some((_, base)) if std::ptr::eq(base, &ASCII_TYPE) => LetterRules::Ascii,
+        Some((_, base)) if std::ptr::eq(base, &TURKIC_TYPE) => LetterRules::Turkic,
+        _ => LetterRules::Unicode,
+    }
 }
 
 /// Compares two `citext` arguments in lower case with `holds`. Returns the first argument if that is true, and
 /// otherwise the second.
-fn first_if(arguments: &[Value], holds: fn(&String, &String) -> bool) -> Value {
+fn first_if(call: &Call<'_>, arguments: &[Value], holds: fn(&String, &String) -> bool) -> Value {
     let [first, second] = [0, 1].map(|at| text(arguments, at));
-    Value::text(if holds(&fold(first), &fold(second)) { first } else { second })
+    let rules = rules_of(call);
+    Value::text(if holds(&rules.fold(first), &rules.fold(second)) { first } else { second })
 }
 
 /// Calls the built-in function `name` with these text arguments. A set result is returned as an array.
@@ -65,9 +98,14 @@ fn built_in(name: &str, call: &Call<'_>, texts: &[&str]) -> Result<Value> {
     let types = vec![oid::TEXT; texts.len()];
     let missing = || Error::internal(format!("the function {name} has no body"));
     let row = builtin::procs_named(name).find(|row| row.argtypes == types).ok_or_else(missing)?;
+    let is_ascii = rules_of(call) == LetterRules::Ascii;
     let call = Call { session: call.session, args: &types, ret: row.rettype, variadic: false, want: None };
     let arguments: Vec<Value> = texts.iter().map(|text| Value::text(*text)).collect();
-    let arguments = regex_locale::arguments(row.oid, &arguments)?;
+    let arguments = if is_ascii {
+        std::borrow::Cow::Borrowed(&arguments[..])
+    } else {
+        regex_locale::arguments(row.oid, &arguments)?
+    };
     match rupg_func::set_kernel(row.oid).filter(|_| row.retset) {
         Some(rows) => Ok(array(rows(&call, &arguments)?.into_iter().flatten())),
         None => rupg_func::kernel(row.oid).ok_or_else(missing)?(&call, &arguments),
@@ -82,11 +120,6 @@ fn regexp(name: &str, flags_at: usize, call: &Call<'_>, arguments: &[Value]) -> 
     }
     let texts: Vec<&str> = (0..flags_at).map(|at| text(arguments, at)).chain([flags.as_str()]).collect();
     built_in(name, call, &texts)
-}
-
-fn upper_letter(letter: char) -> char {
-    let mut upper = letter.to_uppercase();
-    upper.next().filter(|_| upper.next().is_none()).unwrap_or(letter)
 }
 
 /// A regular expression that matches exactly this text.
@@ -109,7 +142,7 @@ fn split_part(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 /// `translate` for `citext`: translates the lower-case forms of the letters, then the upper-case forms.
 fn translate(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [whole, from, to] = [0, 1, 2].map(|at| text(arguments, at));
-    let half = built_in("translate", call, &[whole, &fold(from), to])?;
-    let upper: String = from.chars().map(upper_letter).collect();
+    let half = built_in("translate", call, &[whole, &rules_of(call).fold(from), to])?;
+    let upper: String = from.chars().map(|letter| rules_of(call).upper(letter)).collect();
     built_in("translate", call, &[half.as_str().unwrap_or_default(), &upper, to])
 }

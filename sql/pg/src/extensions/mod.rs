@@ -290,10 +290,11 @@ fn named_library(library: &str) -> Option<&'static Extension> {
 impl LinkedMember {
     /// Corrects the catalog after the rewritten statement has run: turns the new `internal` function into a C function,
     /// the new domain into the extension's base type, or the new operator class into one of the extension's method.
-    pub fn mend(self, catalog: &mut Catalog) -> Result<()> {
+    /// `rules` are those of the database's collation.
+    pub fn mend(self, catalog: &mut Catalog, rules: crate::collation::LetterRules) -> Result<()> {
         let (library, symbol) = match self.member {
             Member::Function { library, symbol } => (library, symbol),
-            Member::Type(base) => return base_type::catalog::install(base, catalog),
+            Member::Type(base) => return base_type::catalog::install(citext::variant(base, rules), catalog),
             Member::OperatorClass { method } => {
                 let made = catalog.opclasses().find(|class| object_of(class.oid) == object_of(catalog.next_oid()));
                 let made = made.map(|class| (class.oid, class.family));

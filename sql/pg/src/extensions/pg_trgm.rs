@@ -10,7 +10,7 @@ use rupg_func::{Call, Session};
 use rupg_types::{Array, Value};
 
 use super::{Extension, text};
-use crate::parse::parsed::not_yet;
+use crate::{collation::LetterRules, parse::parsed::not_yet};
 
 pub(crate) const SIMILARITY: &str = "pg_trgm.similarity_threshold";
 pub(crate) const WORD: &str = "pg_trgm.word_similarity_threshold";
@@ -24,35 +24,41 @@ pub(super) const EXTENSION: Extension = Extension {
     functions: &[
         ("set_limit", |_, _| Err(not_yet("set_limit").with_hint(format!("SET {SIMILARITY} does the same.")))),
         ("show_limit", |call, _| threshold(call, SIMILARITY).map(Value::Float4)),
-        ("show_trgm", |_, arguments| {
+        ("show_trgm", |call, arguments| {
             let shown: Vec<Option<Value>> =
-                set(text(arguments, 0)).into_iter().map(|one| Some(Value::Text(shown(one)))).collect();
+                set(text(arguments, 0), rules(call)).into_iter().map(|one| Some(Value::Text(shown(one)))).collect();
             Ok(Value::Array(Box::new(Array::one(shown))))
         }),
-        ("similarity", |_, arguments| Ok(Value::Float4(similarity(arguments)))),
-        ("similarity_dist", |_, arguments| Ok(Value::Float4(1.0 - similarity(arguments)))),
-        ("similarity_op", |call, arguments| Ok(Value::Bool(similarity(arguments) >= threshold(call, SIMILARITY)?))),
-        ("word_similarity", |_, arguments| Ok(Value::Float4(of_words(arguments, false, false)))),
-        ("word_similarity_dist_op", |_, arguments| Ok(Value::Float4(1.0 - of_words(arguments, false, false)))),
-        ("word_similarity_dist_commutator_op", |_, arguments| {
-            Ok(Value::Float4(1.0 - of_words(arguments, false, true)))
+        ("similarity", |call, arguments| Ok(Value::Float4(similarity(rules(call), arguments)))),
+        ("similarity_dist", |call, arguments| Ok(Value::Float4(1.0 - similarity(rules(call), arguments)))),
+        ("similarity_op", |call, arguments| {
+            Ok(Value::Bool(similarity(rules(call), arguments) >= threshold(call, SIMILARITY)?))
+        }),
+        ("word_similarity", |call, arguments| Ok(Value::Float4(of_words(rules(call), arguments, false, false)))),
+        ("word_similarity_dist_op", |call, arguments| {
+            Ok(Value::Float4(1.0 - of_words(rules(call), arguments, false, false)))
+        }),
+        ("word_similarity_dist_commutator_op", |call, arguments| {
+            Ok(Value::Float4(1.0 - of_words(rules(call), arguments, false, true)))
         }),
         ("word_similarity_op", |call, arguments| {
-            Ok(Value::Bool(of_words(arguments, false, false) >= threshold(call, WORD)?))
+            Ok(Value::Bool(of_words(rules(call), arguments, false, false) >= threshold(call, WORD)?))
         }),
         ("word_similarity_commutator_op", |call, arguments| {
-            Ok(Value::Bool(of_words(arguments, false, true) >= threshold(call, WORD)?))
+            Ok(Value::Bool(of_words(rules(call), arguments, false, true) >= threshold(call, WORD)?))
         }),
-        ("strict_word_similarity", |_, arguments| Ok(Value::Float4(of_words(arguments, true, false)))),
-        ("strict_word_similarity_dist_op", |_, arguments| Ok(Value::Float4(1.0 - of_words(arguments, true, false)))),
-        ("strict_word_similarity_dist_commutator_op", |_, arguments| {
-            Ok(Value::Float4(1.0 - of_words(arguments, true, true)))
+        ("strict_word_similarity", |call, arguments| Ok(Value::Float4(of_words(rules(call), arguments, true, false)))),
+        ("strict_word_similarity_dist_op", |call, arguments| {
+            Ok(Value::Float4(1.0 - of_words(rules(call), arguments, true, false)))
+        }),
+        ("strict_word_similarity_dist_commutator_op", |call, arguments| {
+            Ok(Value::Float4(1.0 - of_words(rules(call), arguments, true, true)))
         }),
         ("strict_word_similarity_op", |call, arguments| {
-            Ok(Value::Bool(of_words(arguments, true, false) >= threshold(call, STRICT_WORD)?))
+            Ok(Value::Bool(of_words(rules(call), arguments, true, false) >= threshold(call, STRICT_WORD)?))
         }),
         ("strict_word_similarity_commutator_op", |call, arguments| {
-            Ok(Value::Bool(of_words(arguments, true, true) >= threshold(call, STRICT_WORD)?))
+            Ok(Value::Bool(of_words(rules(call), arguments, true, true) >= threshold(call, STRICT_WORD)?))
         }),
     ],
     settings: &[(SIMILARITY, "0.3"), (WORD, "0.6"), (STRICT_WORD, "0.5")],
@@ -71,6 +77,10 @@ struct PositionedTrigram {
     last: bool,
 }
 
+fn rules(call: &Call<'_>) -> LetterRules {
+    LetterRules::of_session(call.session)
+}
+
 fn threshold(call: &Call<'_>, name: &str) -> Result<f32> {
     threshold_in(call.session, name)
 }
@@ -83,10 +93,11 @@ pub(crate) fn threshold_in(session: &dyn Session, name: &str) -> Result<f32> {
 }
 
 /// Returns the trigrams of a text in order, including duplicates.
-fn placed(text: &str) -> Vec<PositionedTrigram> {
-    let lower = text.to_lowercase();
+fn placed(text: &str, rules: LetterRules) -> Vec<PositionedTrigram> {
+    let lower = rules.fold(text);
+    let is_letter = |letter: char| letter.is_alphanumeric() && (letter.is_ascii() || rules != LetterRules::Ascii);
     let mut all = Vec::new();
-    for word in lower.split(|letter: char| !letter.is_alphanumeric()).filter(|word| !word.is_empty()) {
+    for word in lower.split(|letter: char| !is_letter(letter)).filter(|word| !word.is_empty()) {
         let padded: Vec<char> = "  ".chars().chain(word.chars()).chain([' ']).collect();
         let (begin, count) = (all.len(), padded.len() - 2);
         let one = |(at, letters): (usize, &[char])| PositionedTrigram {
@@ -117,13 +128,13 @@ fn hash(bytes: &[u8]) -> u32 {
 }
 
 /// Returns the distinct trigrams of a text, sorted as signed bytes like in PostgreSQL.
-fn set(text: &str) -> BTreeSet<[i8; 3]> {
-    placed(text).into_iter().map(|placed| placed.trigram.map(|byte| byte as i8)).collect()
+fn set(text: &str, rules: LetterRules) -> BTreeSet<[i8; 3]> {
+    placed(text, rules).into_iter().map(|placed| placed.trigram.map(|byte| byte as i8)).collect()
 }
 
 /// Returns the distinct trigrams of a text as the terms of an index.
-pub(crate) fn trigrams(text: &str) -> BTreeSet<Vec<u8>> {
-    placed(text).into_iter().map(|placed| placed.trigram.to_vec()).collect()
+pub(crate) fn trigrams(text: &str, rules: LetterRules) -> BTreeSet<Vec<u8>> {
+    placed(text, rules).into_iter().map(|placed| placed.trigram.to_vec()).collect()
 }
 
 /// Formats a trigram for `show_trgm`: as text if it is printable, otherwise in hexadecimal.
@@ -141,18 +152,18 @@ pub(crate) fn share(common: usize, one: usize, other: usize) -> f32 {
     if one == 0 || other == 0 { 0.0 } else { common as f32 / (one + other - common) as f32 }
 }
 
-fn similarity(arguments: &[Value]) -> f32 {
-    let [one, other] = [0, 1].map(|at| set(text(arguments, at)));
+fn similarity(rules: LetterRules, arguments: &[Value]) -> f32 {
+    let [one, other] = [0, 1].map(|at| set(text(arguments, at), rules));
     share(one.intersection(&other).count(), one.len(), other.len())
 }
 
 /// Returns the greatest similarity between the first argument and any part of the second. With `strict`, the part must
 /// consist of whole words. `swapped` exchanges the two arguments.
-fn of_words(arguments: &[Value], strict: bool, swapped: bool) -> f32 {
+fn of_words(rules: LetterRules, arguments: &[Value], strict: bool, swapped: bool) -> f32 {
     let (word, text) =
         if swapped { (text(arguments, 1), text(arguments, 0)) } else { (text(arguments, 0), text(arguments, 1)) };
-    let word: BTreeSet<Trigram> = placed(word).into_iter().map(|placed| placed.trigram).collect();
-    Extent::new(&word, &placed(text), strict).greatest()
+    let word: BTreeSet<Trigram> = placed(word, rules).into_iter().map(|placed| placed.trigram).collect();
+    Extent::new(&word, &placed(text, rules), strict).greatest()
 }
 
 /// A sliding window over a text's trigrams, which finds the part most similar to a searched word, as PostgreSQL does.
@@ -247,12 +258,16 @@ mod tests {
     #[test]
     fn texts_are_as_alike_as_in_postgresql() {
         let of = |one: &str, other: &str| {
-            let arguments = [Value::text(one), Value::text(other)];
-            [similarity(&arguments), of_words(&arguments, false, false), of_words(&arguments, true, false)]
+            let (arguments, rules) = ([Value::text(one), Value::text(other)], LetterRules::Unicode);
+            [
+                similarity(rules, &arguments),
+                of_words(rules, &arguments, false, false),
+                of_words(rules, &arguments, true, false),
+            ]
         };
         assert_eq!(of("word", "two words"), [0.363_636_37, 0.8, 0.571_428_6]);
         assert_eq!(of("", "a"), [0.0; 3]);
-        let shown: Vec<String> = set("Cat 9é").into_iter().map(shown).collect();
+        let shown: Vec<String> = set("Cat 9é", LetterRules::Unicode).into_iter().map(shown).collect();
         assert_eq!(shown, ["0xb8ca58", "0xcc9b12", "  9", "  c", " ca", "at ", "cat"]);
         assert_eq!(of("жук", "жуки бегут")[1], 0.75);
     }

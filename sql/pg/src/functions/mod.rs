@@ -6,6 +6,7 @@ pub(crate) mod collations;
 pub(crate) mod column_size;
 pub(crate) mod conversion;
 pub(crate) mod current_of;
+pub(crate) mod float_moments;
 pub mod host;
 pub(crate) mod information_schema;
 pub mod interrupt;

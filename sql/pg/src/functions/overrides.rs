@@ -124,6 +124,7 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (3050, Implementation::Called(|_, arguments| super::xpath::exists(arguments))),
     (3715, Implementation::TextTokens),
     (3716, Implementation::TextTokens),
+    (super::float_moments::COMBINE, Implementation::Called(super::float_moments::combine)),
     (NUMBER_INPUT, Implementation::Called(pg15::number_input)),
     (1707, Implementation::Pg15(|arguments| pg15::rescaled(arguments, true))),
     (1709, Implementation::Pg15(|arguments| pg15::rescaled(arguments, false))),
@@ -517,7 +518,7 @@ pub(crate) fn call(
     let (arguments, cases) = collations::of_call(function, arguments);
     let is_c = cases == CharacterRules::Ascii;
     let call = &Call { args: call.args.get(..arguments.len()).unwrap_or(call.args), ..*call };
-    let arguments = if is_c { Cow::Borrowed(arguments) } else { regex_locale::arguments(oid, arguments)? };
+    let arguments = with_locale_pattern(oid, arguments, cases)?;
     let arguments = &*arguments;
     let kernel = |arguments: &[Value]| {
         rupg_func::kernel(oid).ok_or_else(|| Error::internal(format!("function {oid} has no body")))?(call, arguments)
@@ -600,6 +601,15 @@ fn in_hash_partition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     Ok(Value::Bool(partition_keys::hash(key)? % modulus == remainder))
 }
 
+/// Returns the arguments of a function, with its regular expression, if any, adapted to the character classes of `rules`.
+fn with_locale_pattern(function: u32, arguments: &[Value], rules: CharacterRules) -> Result<Cow<'_, [Value]>> {
+    match rules {
+        CharacterRules::Ascii => Ok(Cow::Borrowed(arguments)),
+        CharacterRules::Of(collator) => regex_locale::pattern_arguments(function, arguments, collator.is_icu()),
+        CharacterRules::Unicode => regex_locale::arguments(function, arguments),
+    }
+}
+
 /// Lower-cases the operands of ILIKE, for the rupg library's version of it, which knows only ASCII letters.
 fn lowered(operands: &[Value], cases: CharacterRules) -> Result<Vec<Value>> {
     let one = |value: &Value| match (value, cases) {
@@ -671,9 +681,9 @@ fn match_array(call: &Call<'_>, arguments: &[Value], cases: CharacterRules) -> R
             result = Value::Null;
             continue;
         };
-        let (pair, is_c) = ([text.clone(), pattern.clone()], cases == CharacterRules::Ascii);
+        let pair = [text.clone(), pattern.clone()];
         let pair = if ILIKE.contains(function) { lowered(&pair, cases)? } else { pair.into() };
-        let pair = if is_c { Cow::Borrowed(&pair[..]) } else { regex_locale::arguments(*function, &pair)? };
+        let pair = with_locale_pattern(*function, &pair, cases)?;
         if kernel(call, &pair)? == Value::Bool(*any) {
             return Ok(Value::Bool(*any));
         }
@@ -683,11 +693,7 @@ fn match_array(call: &Call<'_>, arguments: &[Value], cases: CharacterRules) -> R
 
 /// Upper-cases a letter like `towupper`, which always returns one character: ß is unchanged.
 fn upper(letter: char) -> char {
-    let mut upper = letter.to_uppercase();
-    match (upper.next(), upper.next()) {
-        (Some(one), None) => one,
-        _ => letter,
-    }
+    crate::collation::LetterRules::Unicode.upper(letter)
 }
 
 fn capitalized(text: &str) -> String {

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use rupg_analyze::figure_colname;
 use rupg_common::Result;
-use rupg_sql::nodes::{A_Expr, A_Expr_Kind, IndexElem, Node, PartitionElem, ResTarget};
+use rupg_sql::nodes::{A_Expr_Kind, IndexElem, Node, PartitionElem, ResTarget};
 
 use crate::parse::{
     in_lists::children,
@@ -146,9 +146,19 @@ struct MarkerWriter<'a> {
     edits: Edits,
     /// The clauses that were removed from the keys of an index or of ON CONFLICT.
     keys: Vec<KeyCollation>,
-    /// The statement is never deparsed, so a clause may move to another operand.
-    is_query: bool,
+    literal_types: LiteralTypes,
 }
+
+/// The type that an untyped operand of a COLLATE clause gets from its context, if that is not `text`.
+pub(crate) enum LiteralType {
+    /// A type that has collations, by its name in SQL.
+    Collatable(String),
+    /// Any other type. As in PostgreSQL, the clause then has no effect.
+    NotCollatable,
+}
+
+/// The types of the untyped operands of a statement's COLLATE clauses, by the locations of the clauses.
+pub(crate) type LiteralTypes = BTreeMap<i32, LiteralType>;
 
 /// The COLLATE clause of a key of a unique index or of ON CONFLICT. It is not part of the key's expression.
 pub(crate) struct KeyCollation {
@@ -166,7 +176,6 @@ impl MarkerWriter<'_> {
     fn node(&mut self, node: &mut Node) {
         match node {
             Node::CollateClause(clause) => _ = self.clause(clause.location, clause.arg.as_ref()),
-            Node::A_Expr(comparison) if self.is_query && self.move_to_column(comparison).is_some() => return,
             Node::ResTarget(target) => _ = self.keep_name(target),
             Node::InsertStmt(insert) => {
                 let table =
@@ -185,21 +194,30 @@ impl MarkerWriter<'_> {
 
     fn clause(&mut self, location: i32, operand: Option<&Node>) -> Option<()> {
         let (keyword, first) = (self.tokens.at(location)?, self.tokens.at(start_of(operand?)?)?);
+        let cast = match self.literal_types.remove(&location) {
+            Some(LiteralType::NotCollatable) => {
+                let clause = self.tokens.span(keyword..name_at(&self.tokens, keyword + 1).end);
+                self.edits.replace(clause, " ".to_owned());
+                return Some(());
+            }
+            Some(LiteralType::Collatable(name)) => format!("::{name}"),
+            None => String::new(),
+        };
         // The operand also includes the parentheses that were opened before its first token.
         let (mut depth, mut lowest) = (0_isize, 0);
         for at in first..keyword {
             depth += isize::from(self.tokens.word(at) == "(") - isize::from(self.tokens.word(at) == ")");
             lowest = lowest.min(depth);
         }
-        self.mark(first.checked_add_signed(lowest)?, keyword);
+        self.mark(first.checked_add_signed(lowest)?, keyword, cast);
         Some(())
     }
 
-    /// Puts a marker around the tokens from `first` up to the keyword COLLATE.
-    fn mark(&mut self, first: usize, keyword: usize) {
+    /// Puts a marker around the tokens from `first` up to the keyword COLLATE, followed by the text `cast`.
+    fn mark(&mut self, first: usize, keyword: usize, cast: String) {
         let (name, closing) = (name_at(&self.tokens, keyword + 1), self.closing(keyword));
         *self.openings.entry(self.tokens.span(first..first + 1).start).or_default() += 1;
-        self.edits.replace(self.tokens.span(keyword..name.end), closing);
+        self.edits.replace(self.tokens.span(keyword..name.end), cast + &closing);
     }
 
     /// Returns the end of the marker for the clause that begins at token `keyword`.
@@ -207,28 +225,6 @@ impl MarkerWriter<'_> {
         let parts = parts_of(&self.tokens, name_at(&self.tokens, keyword + 1));
         let name = Vec::from_iter(parts.iter().map(|part| super::parsed::quoted(part))).join(".");
         format!(",'{}')", name.replace('\'', "''"))
-    }
-
-    /// In `column = 'literal' COLLATE name`, puts the marker around the column. A marker would turn the literal or
-    /// parameter into `text`, whereas it must get the type of the column, such as `citext`.
-    fn move_to_column(&mut self, comparison: &A_Expr) -> Option<()> {
-        let (Some(Node::ColumnRef(column)), Some(Node::CollateClause(clause))) = (&comparison.lexpr, &comparison.rexpr)
-        else {
-            return None;
-        };
-        let [first, operator, keyword] =
-            [column.location, comparison.location, clause.location].map(|at| self.tokens.at(at));
-        let (first, operator, keyword) = (first?, operator?, keyword?);
-        let is_untyped = matches!(clause.arg, Some(Node::A_Const(_) | Node::ParamRef(_))) && keyword == operator + 2;
-        let is_bare = name_at(&self.tokens, first).end == operator;
-        if !(is_untyped && is_bare && self.tokens.is(operator, &["=", "<>", "!=", "<", "<=", ">", ">="])) {
-            return None;
-        }
-        let (name, closing) = (name_at(&self.tokens, keyword + 1), self.closing(keyword));
-        *self.openings.entry(self.tokens.span(first..first + 1).start).or_default() += 1;
-        self.edits.append(&self.tokens, operator - 1, closing);
-        self.edits.replace(self.tokens.span(keyword..name.end), " ".to_owned());
-        Some(())
     }
 
     /// Adds an alias to an output column that would otherwise be named after the marker.
@@ -271,7 +267,7 @@ impl MarkerWriter<'_> {
     /// Turns the COLLATE clause of a partition key into a marker around the key.
     fn partition_key(&mut self, key: &PartitionElem) -> Option<()> {
         let first = self.tokens.at(key.location).filter(|_| !key.collation.is_empty())?;
-        self.mark(first, self.tokens.until(first, &["collate"]));
+        self.mark(first, self.tokens.until(first, &["collate"]), String::new());
         Some(())
     }
 
@@ -287,7 +283,7 @@ impl MarkerWriter<'_> {
 
 fn writer(text: &str) -> MarkerWriter<'_> {
     let (openings, edits, keys) = Default::default();
-    MarkerWriter { tokens: Tokens::new(text), openings, edits, keys, is_query: false }
+    MarkerWriter { tokens: Tokens::new(text), openings, edits, keys, literal_types: LiteralTypes::new() }
 }
 
 /// Returns the name of the column that an index key consists of, apart from a COLLATE clause.
@@ -307,9 +303,8 @@ pub(crate) fn conflict_collations(text: &str, statement: &Node) -> Vec<KeyCollat
 }
 
 /// Returns the edits that turn the COLLATE clauses into markers, for a statement that was parsed from `text`.
-pub(crate) fn edits(text: &str, statement: &mut Node) -> Edits {
-    let is_query = matches!(statement, Node::SelectStmt(_) | Node::UpdateStmt(_) | Node::DeleteStmt(_));
-    let mut writer = MarkerWriter { is_query, ..writer(text) };
+pub(crate) fn edits(text: &str, statement: &mut Node, literal_types: LiteralTypes) -> Edits {
+    let mut writer = MarkerWriter { literal_types, ..writer(text) };
     writer.node(statement);
     writer.finish()
 }
@@ -322,9 +317,19 @@ fn statements(text: &str) -> Vec<Node> {
 /// Returns the statements of `text` with markers for their COLLATE clauses. `None` if there is no such clause, or if
 /// the text does not parse.
 pub(crate) fn marked(text: &str) -> Option<String> {
+    marked_with(text, &|_| LiteralTypes::new())
+}
+
+/// Like [`marked`]. `literal_types` finds the types of the untyped operands in one statement.
+pub(crate) fn marked_with(text: &str, literal_types: &dyn Fn(&mut Node) -> LiteralTypes) -> Option<String> {
     let mut statements = statements(text);
     let mut writer = writer(if statements.is_empty() { "" } else { text });
-    statements.iter_mut().for_each(|statement| writer.node(statement));
+    for statement in &mut statements {
+        if let Node::RawStmt(raw) = statement {
+            writer.literal_types = raw.stmt.as_mut().map(literal_types).unwrap_or_default();
+        }
+        writer.node(statement);
+    }
     writer.finish().apply(text)
 }
 

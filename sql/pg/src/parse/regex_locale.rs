@@ -1,4 +1,4 @@
-//! Regular expressions under `LC_CTYPE` "C.UTF-8". The rupg library knows case and character classes only for ASCII.
+//! Regular expressions under a locale. The rupg library knows case and character classes only for ASCII.
 //!
 //! So each pattern is extended with those non-ASCII characters of the subject string that it should match.
 //!
@@ -6,12 +6,46 @@
 //!   'Éß' ~* 'é\w'      →      'Éß' ~* '[éÉ][\wÉß]'
 //! ```
 
-use std::{borrow::Cow, collections::BTreeSet};
+use std::{borrow::Cow, collections::BTreeSet, ops::RangeInclusive, sync::LazyLock};
 
+use regex::Regex;
 use rupg_common::Result;
 use rupg_types::{JSONPATH_REGEX_ICASE, JSONPATH_REGEX_QUOTE, JSONPATH_REGEX_WSPACE, PathItem, Value};
 
 use crate::parse::parsed::not_yet;
+
+/// The ASCII control characters that are spaces only for ICU.
+const SEPARATORS: RangeInclusive<char> = '\x1c'..='\x1f';
+
+/// The members of ICU's character classes, by their general categories in Unicode.
+static ICU_CLASSES: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
+    let classes = [
+        ("alpha", r"\p{L}"),
+        ("upper", r"\p{Lu}"),
+        ("lower", r"\p{Ll}"),
+        ("digit", r"\p{Nd}"),
+        ("alnum", r"[\p{L}\p{Nd}]"),
+        ("punct", r"\p{P}"),
+        ("space", r"[\p{Z}\x1c-\x1f\x85]"),
+        ("print", r"\P{C}"),
+        ("graph", r"[^\p{C}\p{Z}]"),
+    ];
+    classes.into_iter().filter_map(|(name, members)| Some((name, Regex::new(members).ok()?))).collect()
+});
+
+/// Returns false if a pattern certainly has no character class, and none of the escapes that depend on one.
+pub(crate) fn may_have_class(pattern: &str) -> bool {
+    pattern.contains("[:") || has_escape(pattern, "dDsSwWmMyY")
+}
+
+/// Returns false if ICU's character classes certainly make no difference for a pattern as long as the text is ASCII.
+pub(crate) fn may_differ_in_ascii(pattern: &str) -> bool {
+    pattern.contains("[:punct:]") || pattern.contains("[:space:]") || has_escape(pattern, "sS")
+}
+
+fn has_escape(pattern: &str, letters: &str) -> bool {
+    pattern.split('\\').skip(1).any(|rest| rest.starts_with(|first: char| letters.contains(first)))
+}
 
 /// Where a regular expression function gets its flags from.
 enum FlagSource {
@@ -50,10 +84,17 @@ pub(crate) fn arguments(function: u32, arguments: &[Value]) -> Result<Cow<'_, [V
     if takes_path(function) {
         return path_arguments(arguments);
     }
+    pattern_arguments(function, arguments, false)
+}
+
+/// Like [`arguments`], for a function that takes a pattern. With `is_icu`, the character classes are those of ICU
+/// instead of the C library.
+pub(crate) fn pattern_arguments(function: u32, arguments: &[Value], is_icu: bool) -> Result<Cow<'_, [Value]>> {
     let (Some(place), [Value::Text(subject), Value::Text(pattern), ..]) = (flags_of(function), arguments) else {
         return Ok(Cow::Borrowed(arguments));
     };
-    if subject.is_ascii() {
+    let differs_in_ascii = || pattern.contains("[:punct:]") || subject.contains(|own: char| SEPARATORS.contains(&own));
+    if subject.is_ascii() && !(is_icu && differs_in_ascii()) {
         return Ok(Cow::Borrowed(arguments));
     }
     let mut changed = arguments.to_vec();
@@ -69,7 +110,7 @@ pub(crate) fn arguments(function: u32, arguments: &[Value]) -> Result<Cow<'_, [V
             }
         }
     }
-    changed[1] = Value::Text(extended(pattern, flags, subject)?);
+    changed[1] = Value::Text(extended(pattern, flags, subject, is_icu)?);
     Ok(Cow::Owned(changed))
 }
 
@@ -117,7 +158,7 @@ fn path_arguments(arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
         if let PathItem::LikeRegex { pattern, flags, .. } = item {
             let letters = [(JSONPATH_REGEX_ICASE, 'i'), (JSONPATH_REGEX_QUOTE, 'q')].into_iter();
             let letters = letters.filter(|(bit, _)| *flags & *bit != 0).map(|(_, letter)| letter).collect();
-            *pattern = extended(pattern, letters, &subject)?;
+            *pattern = extended(pattern, letters, &subject, false)?;
             *flags &= !(JSONPATH_REGEX_QUOTE | JSONPATH_REGEX_WSPACE);
         }
         Ok(())
@@ -127,7 +168,7 @@ fn path_arguments(arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
     Ok(Cow::Owned(changed))
 }
 
-fn extended(pattern: &str, mut flags: String, subject: &str) -> Result<String> {
+fn extended(pattern: &str, mut flags: String, subject: &str, is_icu: bool) -> Result<String> {
     let (mut written, mut rest) = (String::new(), pattern);
     if !flags.contains('q') {
         if let Some(literal) = rest.strip_prefix("***=") {
@@ -138,7 +179,11 @@ fn extended(pattern: &str, mut flags: String, subject: &str) -> Result<String> {
         }
     }
     let expander = PatternExpander {
-        letters: subject.chars().filter(|letter| !letter.is_ascii()).collect(),
+        letters: subject
+            .chars()
+            .filter(|letter| !letter.is_ascii() || (is_icu && SEPARATORS.contains(letter)))
+            .collect(),
+        is_icu,
         ignores_case: flags.rfind('i') > flags.rfind('c'),
         has_escapes: !flags.contains(['b', 'e']),
     };
@@ -203,8 +248,9 @@ fn other_case(letter: char) -> Option<char> {
 
 /// The state needed to extend a regex pattern with the non-ASCII characters that it should match.
 struct PatternExpander {
-    /// The non-ASCII characters of the subject string.
+    /// The non-ASCII characters of the subject string, and under ICU also its [`SEPARATORS`].
     letters: BTreeSet<char>,
+    is_icu: bool,
     ignores_case: bool,
     /// The pattern is an advanced regular expression (ARE), so it has backslash escapes such as `\w`.
     has_escapes: bool,
@@ -221,6 +267,9 @@ impl PatternExpander {
     /// Returns the non-ASCII characters of the searched string that belong to a character class. `name` is the class's
     /// name, such as `alpha`, or its escape letter, such as `w`.
     fn class(&self, name: &str) -> String {
+        if self.is_icu {
+            return self.icu_class(name);
+        }
         let is_space = |letter: char| letter.is_whitespace() && !"\u{85}\u{a0}\u{2007}\u{202f}".contains(letter);
         let is_member = |letter: &char| match name {
             "upper" if !self.ignores_case => letter.is_uppercase(),
@@ -235,12 +284,35 @@ impl PatternExpander {
         self.letters.iter().copied().filter(is_member).collect()
     }
 
+    fn icu_class(&self, name: &str) -> String {
+        let name = match name {
+            "upper" | "lower" if self.ignores_case => "alpha",
+            "word" | "w" | "W" => "alnum",
+            "s" | "S" => "space",
+            "d" | "D" => "digit",
+            other => other,
+        };
+        let Some((_, members)) = ICU_CLASSES.iter().find(|(known, _)| *known == name) else { return String::new() };
+        self.letters.iter().filter(|letter| members.is_match(letter.encode_utf8(&mut [0; 4]))).collect()
+    }
+
+    /// Returns what to write for the ASCII members of the class `name` inside a bracket expression. ICU counts no
+    /// symbols, such as `+`, as punctuation.
+    fn ascii_class(&self, name: &str) -> String {
+        match (name, self.has_escapes) {
+            ("punct", true) if self.is_icu => r"\!-\#%-*,-/;?@\[-\]_{}:".to_owned(),
+            ("punct", false) if self.is_icu => r"!-#%-*,-/;?@[\[.].]_{}:".to_owned(),
+            _ => format!("[:{name}:]"),
+        }
+    }
+
     /// Returns the replacement for an escape such as `\w` outside a bracket expression, so that it also handles the
     /// non-ASCII characters of the searched string.
     fn escape(&self, letter: char) -> Result<String> {
         let word = format!("[\\w{}]", self.class("w"));
         let has_both_cases = |letter: &char| other_case(*letter).is_some_and(|other| self.letters.contains(&other));
         Ok(match letter {
+            'd' | 'D' if self.is_icu => format!("[{}]", self.class_escape(letter)),
             'w' | 's' | 'W' | 'S' => format!("[{}]", self.class_escape(letter)),
             'm' => format!("(?<!{word})(?={word})"),
             'M' => format!("(?<={word})(?!{word})"),
@@ -261,6 +333,8 @@ impl PatternExpander {
         let others = || String::from_iter(self.letters.iter().filter(|letter| !members.contains(**letter)));
         match letter {
             'W' => format!(r"{}\u0001-/:-@\[-\^`-`{{-\u007f", others()),
+            'D' if self.is_icu => format!(r"{}\u0001-/:-\u007f", others()),
+            'S' if self.is_icu => format!(r"{}\u0001-\u0008\u000e-\u001b!-\u007f", others()),
             'S' => format!(r"{}\u0001-\u0008\u000e-\u001f!-\u007f", others()),
             _ => format!("{members}\\{letter}"),
         }
@@ -277,7 +351,7 @@ impl PatternExpander {
                 return (written + "]", at + 1);
             }
             if let Some((name, _)) = rest.strip_prefix("[:").and_then(|class| class.split_once(":]")) {
-                written += &format!("{}[:{name}:]", self.class(name));
+                written.extend([self.class(name), self.ascii_class(name)]);
                 at += name.len() + 4;
                 continue;
             }

@@ -488,7 +488,8 @@ pub fn not_created(error: SqlError) -> SqlError {
         return error;
     }
     let name = error.object.constraint.clone().unwrap_or_default();
-    let detail = error.detail.clone().unwrap_or_default().replace(" already exists.", " is duplicated.");
+    let detail =
+        error.detail.as_deref().unwrap_or("Duplicate keys exist.").replace(" already exists.", " is duplicated.");
     let (schema, table) = (error.object.schema.clone(), error.object.table.clone());
     SqlError::new(SqlState::UNIQUE_VIOLATION, format!("could not create unique index \"{name}\""))
         .with_detail(detail)

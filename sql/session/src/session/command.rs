@@ -391,10 +391,7 @@ impl Session {
         }
         let mut portal = Portal { formats, is_paged, ..Portal::new(prepared, params) };
         // A position would be one in the prepared text, which the client does not have at hand.
-        self.start(&mut portal, single).await.map_err(|mut error| {
-            error.position = None;
-            error
-        })
+        self.start(&mut portal, single).await.map_err(SqlError::without_position)
     }
 
     /// Runs PREPARE: plans the inner statement and stores it under its name.

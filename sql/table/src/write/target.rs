@@ -186,15 +186,9 @@ impl Target {
             Some(index) => (index.form(), Some(&index.descriptor.name)),
             None => (&primary, self.table.primary_key.as_ref()),
         };
-        // The sort key of a nondeterministic collation does not contain its text.
+        // The sort key of a nondeterministic collation does not contain its text, so the error cannot show it.
         if let Some(name) = name.filter(|_| form.columns().iter().any(|(_, column)| column.merges_texts())) {
-            let columns = match self.index_of(key).and_then(IndexCodec::labels) {
-                Some(labels) => labels.to_vec(),
-                None => form.columns().iter().map(|(at, _)| self.table.columns[*at].name.clone()).collect(),
-            };
-            let detail =
-                format!("Key ({})=({}) already exists.", columns.join(", "), vec!["?"; columns.len()].join(", "));
-            return violated(&self.table, name, &[]).with_detail(detail);
+            return unique_violation(&self.table, name);
         }
         if let Some(index) = self.index_of(key) {
             return match index.values(key) {
@@ -299,11 +293,15 @@ pub fn duplicate(table: &TableDescriptor, row: &[Datum]) -> SqlError {
 fn violated(table: &TableDescriptor, constraint: &str, values: &[(usize, &Datum)]) -> SqlError {
     let names: Vec<_> = values.iter().map(|(at, _)| quoted(&table.columns[*at].name)).collect();
     let values: Vec<String> = values.iter().map(|(at, value)| shown(value, &table.columns[*at])).collect();
+    let detail = format!("Key ({})=({}) already exists.", names.join(", "), values.join(", "));
+    unique_violation(table, constraint).with_detail(detail)
+}
+
+fn unique_violation(table: &TableDescriptor, constraint: &str) -> SqlError {
     SqlError::new(
         SqlState::UNIQUE_VIOLATION,
         format!("duplicate key value violates unique constraint \"{constraint}\""),
     )
-    .with_detail(format!("Key ({})=({}) already exists.", names.join(", "), values.join(", ")))
     .with_table(&table.schema, &table.name)
     .with_constraint(constraint)
 }

@@ -38,19 +38,19 @@ impl ParsedStatement {
         if let Some(quotes) = &self.quotes {
             return Ok(Some((ParsedStatement { quotes: None, ..self.clone() }, Edits::clone(quotes))));
         }
-        let mut node = self.node.clone();
+        if self.is_corrected && !self.has_collate {
+            return Ok(None);
+        }
+        let (mut node, env) = (self.node.clone(), env());
         if self.has_collate {
             let text = &self.text[..self.range.end];
-            let edits = crate::parse::collate::edits(text, &mut node);
+            let types = literal_types(&mut node, &Scope::new(&env, parameters));
+            let edits = crate::parse::collate::edits(text, &mut node, types);
             if let Some(text) = edits.apply(text) {
                 return Ok(parse(&text).map_err(|error| edits.locate(error))?.pop().map(|marked| (marked, edits)));
             }
         }
-        if self.is_corrected {
-            return Ok(None);
-        }
-        let env = env();
-        if !has_candidates(&mut node, &env) {
+        if self.is_corrected || !has_candidates(&mut node, &env) {
             return Ok(None);
         }
         let text = &self.text[..self.range.end];
@@ -76,6 +76,11 @@ fn queries(statement: &mut Node) -> Vec<&mut Node> {
         Node::CreateFunctionStmt(function) => function.sql_body.iter_mut().collect(),
         other => vec![other],
     }
+}
+
+/// Finds the types of the literals and parameters with a COLLATE clause in the [`queries`] of a statement.
+fn literal_types(statement: &mut Node, scope: &Scope<'_>) -> crate::parse::collate::LiteralTypes {
+    queries(statement).into_iter().flat_map(|query| super::collated_literals::types_in(query, scope)).collect()
 }
 
 /// Returns true if the statement's text may need editing to work around the rupg library, because it has one of these:
@@ -161,7 +166,7 @@ pub(crate) fn sql_body(function: &Function, env: &dyn Env) -> Option<String> {
     for (at, of) in (0..function.argnames.len()).filter(is_input).zip(&function.argtypes) {
         scope.declare(&function.argnames[at], *of);
     }
-    let marked = crate::parse::collate::marked(&function.src);
+    let marked = crate::parse::collate::marked_with(&function.src, &|statement| literal_types(statement, &scope));
     let source = marked.as_deref().unwrap_or(&function.src);
     script_edits(source, &scope).apply(source).or(marked)
 }

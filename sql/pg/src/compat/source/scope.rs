@@ -296,12 +296,15 @@ impl<'a> Scope<'a> {
             withClause: Some(Box::new(WithClause { ctes, ..WithClause::default() })),
             ..SelectStmt::default()
         };
+        Some(self.analyze_statement(&Node::SelectStmt(Box::new(select)), self.parameters.is_empty())?.targets)
+    }
+
+    /// Analyses a query or a write that may read the parameters and variables in scope. With `infers_parameters`, it may
+    /// have undeclared parameters. `None` if the analysis fails.
+    pub(crate) fn analyze_statement(&self, statement: &Node, infers_parameters: bool) -> Option<rupg_analyze::Query> {
         let types = self.parameters.iter().map(|of| if *of == 0 { oid::UNKNOWN } else { *of }).collect();
-        let parameters = Params { types, variable: self.parameters.is_empty() };
-        let select = Node::SelectStmt(Box::new(select));
-        let query = rupg_analyze::analyze(&select, self.env, &parameters)
-            .or_else(|_| rupg_analyze::analyze_with(&select, self.env, &Params::default(), self));
-        Some(query.ok()?.targets)
+        let query = rupg_analyze::analyze(statement, self.env, &Params { types, variable: infers_parameters });
+        query.or_else(|_| rupg_analyze::analyze_with(statement, self.env, &Params::default(), self)).ok()
     }
 }
 

@@ -11,7 +11,7 @@ use rupg_types::{Array, Value, oid};
 
 use super::{BaseType, Cast, below, element, forms, within};
 use crate::{
-    extensions::{Body, citext, number, text},
+    extensions::{Body, number, text},
     oids,
     oids::MAX_OBJECTS,
     parse::parsed::not_yet,
@@ -142,8 +142,11 @@ fn json(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 fn fold_wide(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut value = value_at(arguments, 0);
-    let letter = |letter: char| if letter.is_ascii() { letter } else { citext::fold_letter(letter) };
-    let fold = |_: &BaseType, text: &str| Ok(Some(Value::Text(text.chars().map(letter).collect())));
+    let fold = |base: &BaseType, text: &str| {
+        let lower = (base.sort_key)(text)?;
+        let letters = text.chars().zip(lower.chars()).map(|(own, lower)| if own.is_ascii() { own } else { lower });
+        Ok(Some(Value::Text(letters.collect())))
+    };
     forms::change_each(type_at(call, 0), &mut value, &fold, key_type)?;
     Ok(value)
 }

@@ -12,7 +12,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
-use super::{ExprCollation, built_in, failing, merging, replace, runtime, type_for, written_arguments};
+use super::{ExprCollation, built_in, failing, has_pattern, merging, replace, runtime, type_for, written_arguments};
 use crate::{
     AnalyzerCatalog,
     collation::{C, Collation, Collator, DEFAULT, PREFIX_FUNCTION, is_row, key_type},
@@ -259,7 +259,10 @@ impl CollatedOperation<'_> {
         let Some(collation) = self.inputs.collation().filter(|_| overrides::uses_collation(call.oid)) else {
             return Ok(());
         };
-        let own_cases = collation.collator.filter(|own| own.has_own_cases() && overrides::changes_case(call));
+        let own_cases = collation.collator.filter(|own| match overrides::changes_case(call) {
+            true => own.has_own_cases(),
+            false => own.is_icu() && has_pattern(call, regex_locale::may_have_class),
+        });
         let ascii = collation.is_ascii.then(|| Expr::new(ExprKind::Const(Value::Oid(C)), oid::OID));
         if let Some(argument) = ascii.or(own_cases.map(Collator::argument))
             && written_arguments(call).len() == call.args.len()

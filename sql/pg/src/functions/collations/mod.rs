@@ -20,7 +20,10 @@ use crate::{
     collation::{C, Collation, Collator, KEY_FUNCTION, PREFIX_FUNCTION},
     functions::overrides,
     oids::{self, OWN_FUNCTIONS, object_of},
-    parse::walk::{visit, visit_mut},
+    parse::{
+        regex_locale,
+        walk::{visit, visit_mut},
+    },
 };
 use derive::CollationPass;
 pub(crate) use derive::ExprCollation;
@@ -93,8 +96,15 @@ pub(crate) fn ignores_cases_for_ascii(call: &Func) -> bool {
     match CharacterRules::of_argument(call.oid, call.args.last().and_then(Expr::as_const)) {
         CharacterRules::Unicode => false,
         CharacterRules::Ascii => true,
+        CharacterRules::Of(_) if has_pattern(call, regex_locale::may_differ_in_ascii) => false,
         CharacterRules::Of(collator) => !collator.is_turkic(),
     }
+}
+
+/// Returns true if a call matches a regular expression that passes `test`, or that is no constant.
+fn has_pattern(call: &Func, test: fn(&str) -> bool) -> bool {
+    regex_locale::takes_pattern(overrides::matching_operator(call).unwrap_or(overrides::original(call.oid)))
+        && call.args.get(1).and_then(Expr::as_const).and_then(Value::as_str).is_none_or(test)
 }
 
 /// Returns the arguments of a call without the one that names a collation.

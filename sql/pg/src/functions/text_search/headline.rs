@@ -300,8 +300,9 @@ impl Search<'_> {
 
     fn headline_of(&self, text: &str, query: &[QueryItem], options: &Options) -> Result<String> {
         let (mut tokens, mut count) = (Vec::new(), 0_i32);
+        let rules = crate::collation::LetterRules::of_session(self.call.session);
         for (kind, text) in self.tokens(text)? {
-            let found = self.lexize(kind, &String::from_iter(text.chars().map(text_search::lower)));
+            let found = self.lexize(kind, &text_search::folded_token(&text, rules));
             count = count.saturating_add(i32::from(found.is_some()));
             let lexeme = found.flatten();
             let mut operands = (0..query.len()).filter(|at| match (&query[*at], &lexeme) {

@@ -1,0 +1,96 @@
+//! The type of a literal or a parameter with a COLLATE clause. It follows from the context, as without the clause. But
+//! the call that stands for the clause (see [`crate::parse::collate`]) would make it `text`. So a trial analysis without
+//! the clauses finds the type, and a cast is written into the call.
+//!
+//! ```text
+//!   code = 'a' COLLATE x      →      code = flaredb_collate('a'::bpchar, 'x')
+//! ```
+
+use std::collections::BTreeMap;
+
+use rupg_analyze::{Env, Expr, ExprKind, Query, types};
+use rupg_sql::nodes::Node;
+use rupg_types::oid;
+
+use super::source::scope::Scope;
+use crate::{
+    extensions::base_type,
+    parse::{
+        collate::{LiteralType, LiteralTypes},
+        parsed::qualified,
+        walk::{each_node, visit},
+    },
+};
+
+/// Returns the location of the literal or parameter that `expr` consists of, also if it has become a `citext`.
+fn literal_location(expr: &Expr) -> Option<usize> {
+    match &expr.kind {
+        ExprKind::Const(_) | ExprKind::Param(_) => expr.location,
+        ExprKind::CoerceToDomain(inner, _) | ExprKind::Relabel(inner, _) if base_type::within(expr.ty).is_some() => {
+            literal_location(inner)
+        }
+        _ => None,
+    }
+}
+
+/// Returns the type of each literal and parameter of a query, by its location.
+fn literals(query: &Query) -> BTreeMap<usize, u32> {
+    let mut found = BTreeMap::new();
+    visit(query, &mut |query| {
+        for expr in query.exprs() {
+            expr.find(0, &mut |expr, _| {
+                found.entry(literal_location(expr)?).or_insert(expr.ty);
+                None::<()>
+            });
+        }
+    });
+    found
+}
+
+/// Returns what to do for a literal of this type; `None` if it is a `text` anyway.
+fn literal_type(of: u32, env: &dyn Env) -> Option<LiteralType> {
+    let row = types::row(of).filter(|_| !matches!(of, oid::TEXT | oid::UNKNOWN))?;
+    if !types::collatable(of) || base_type::within(of).is_some_and(|(_, base)| !base.is_text) {
+        return Some(LiteralType::NotCollatable);
+    }
+    let catalog = env.catalog().filter(|_| of >= rupg_catalog::FIRST_NORMAL_OID);
+    let Some((catalog, own)) = catalog.and_then(|catalog| Some((catalog, catalog.type_by_oid(of)?))) else {
+        return Some(LiteralType::Collatable(qualified("pg_catalog", row.name)));
+    };
+    let schema = catalog.schema(own.namespace).map_or("public", |schema| &schema.name);
+    Some(LiteralType::Collatable(qualified(schema, &own.name)))
+}
+
+/// Finds the types of the untyped operands of the COLLATE clauses in a query or a write. The result is empty if the
+/// trial analysis fails.
+pub(crate) fn types_in(statement: &Node, scope: &Scope<'_>) -> LiteralTypes {
+    let is_open = |number: i32| {
+        let declared = usize::try_from(number - 1).ok().and_then(|at| scope.parameters.get(at));
+        declared.is_none_or(|of| matches!(*of, 0 | oid::UNKNOWN))
+    };
+    let (mut trial, mut clauses) = (statement.clone(), Vec::new());
+    each_node(&mut trial, &mut |node| {
+        while let Node::CollateClause(clause) = node
+            && let Some(operand) = clause.arg.take()
+        {
+            match &operand {
+                Node::A_Const(literal) if matches!(literal.val, None | Some(Node::String(_))) => {
+                    clauses.push((clause.location, literal.location));
+                }
+                Node::ParamRef(parameter) if is_open(parameter.number) => {
+                    clauses.push((clause.location, parameter.location));
+                }
+                _ => {}
+            }
+            *node = operand;
+        }
+    });
+    let query = if clauses.is_empty() { None } else { scope.analyze_statement(&trial, true) };
+    let Some(mut query) = query else { return LiteralTypes::new() };
+    scope.env.catalog().into_iter().for_each(|catalog| base_type::retype(&mut query, catalog, Some(scope.parameters)));
+    let literals = literals(&query);
+    let typed = |(clause, operand): (i32, i32)| {
+        Some((clause, literal_type(*literals.get(&usize::try_from(operand).ok()?)?, scope.env)?))
+    };
+    clauses.into_iter().filter_map(typed).collect()
+}
