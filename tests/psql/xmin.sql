@@ -56,3 +56,17 @@ CREATE VIEW versioned AS SELECT id, xmin AS version FROM child;
 UPDATE large SET id = 0 WHERE id = 1;
 SELECT v.id, v.version = :'of_child', v.version = l.xmin FROM versioned v JOIN large l USING (id);
 SELECT c.xmin FROM (SELECT) q LEFT JOIN child c ON false;
+-- Each subtransaction has its own xmin, and the statements of one have the same, also in a new table.
+BEGIN;
+CREATE TABLE fresh (n int PRIMARY KEY);
+INSERT INTO fresh VALUES (1);
+SAVEPOINT s;
+INSERT INTO fresh VALUES (2);
+INSERT INTO fresh SELECT 3;
+RELEASE s;
+INSERT INTO fresh VALUES (4);
+SAVEPOINT s;
+INSERT INTO fresh VALUES (5);
+COMMIT;
+SELECT min(n), max(n) FROM fresh GROUP BY xmin ORDER BY 1;
+INSERT INTO fresh VALUES (1), (6) ON CONFLICT (n) DO UPDATE SET n = 1 RETURNING n, xmax = xmin, xmax = 0;
