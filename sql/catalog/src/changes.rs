@@ -78,8 +78,14 @@ impl CatalogChanges {
                 && object.extension.is_some()
                 && matches!(&*object.name, "halfvec" | "ltree")
         };
+        let annotates_constraint = |object: &Object| {
+            let is_annotation =
+                |text: &String| text.starts_with("COMMENT ON CONSTRAINT ") || text.ends_with(" NOT VALID");
+            object.kind == ObjectKind::Type && object.statements.iter().any(is_annotation)
+        };
         let roles = self.roles.as_deref();
         let uses = [
+            (Feature::ExtendedObjects, self.put_objects.iter().any(annotates_constraint)),
             (Feature::HashShardedIndexes, self.put.iter().any(is_sharded)),
             (Feature::ExtensionTypes, self.put_objects.iter().any(is_new_type)),
             (

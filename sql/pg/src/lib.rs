@@ -114,7 +114,7 @@ pub use query::{
     statement::{Column, RowCheck, Rows, Statement},
     system,
 };
-pub use routine::{CALL_STACK_BYTES, clear_function_cache, user_function_calls};
+pub use routine::{CALL_STACK_BYTES, clear_function_cache, is_in_user_function, user_function_calls};
 pub use routine::{
     triggers,
     triggers::{DeferrableTrigger, Event, Operation, Timing, Trigger},

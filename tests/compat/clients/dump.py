@@ -12,6 +12,8 @@ CREATE TYPE shop.kind AS ENUM ('prose', 'verse');
 CREATE TYPE shop.place AS (shelf int, "at" text);
 CREATE TYPE shop.span AS RANGE (subtype = float8);
 CREATE DOMAIN shop.buyer AS text CHECK (VALUE <> '') DEFAULT 'none';
+ALTER DOMAIN shop.buyer ADD CONSTRAINT short CHECK (length(VALUE) < 99) NOT VALID;
+COMMENT ON CONSTRAINT buyer_check ON DOMAIN shop.buyer IS 'has a name';
 CREATE SEQUENCE shop.tickets START 10 INCREMENT 5 MAXVALUE 100 CYCLE;
 CREATE FUNCTION shop.twice(n int, by int DEFAULT 2) RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT n * by';
 CREATE TABLE author (id serial PRIMARY KEY, name varchar(40) NOT NULL UNIQUE, born date, since timestamptz DEFAULT now());

@@ -144,6 +144,7 @@ pub fn input_settings(facts: &pg::SessionSnapshot) -> FormatSettings {
         time_zone: facts.zone.clone(),
         date_format: facts.date_format,
         interval_style: facts.interval_style,
+        extensions: facts.extensions.clone(),
         now_us: from_epoch(facts.transaction_start).unwrap_or(0),
         ..FormatSettings::default()
     }

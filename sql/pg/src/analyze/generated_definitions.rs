@@ -56,6 +56,9 @@ impl AnalyzerCatalog {
         if matches!(&parsed.node, Node::CreateStatsStmt(create) if create.defnames.is_empty()) {
             return Err(Error::new(SqlState::SYNTAX_ERROR, "CREATE STATISTICS requires a name"));
         }
+        if self.run_domain_constraint_statement(&parsed.node, facts)? {
+            return Ok(Some(Vec::new()));
+        }
         if self.run_text_search_statement(&parsed.node, facts)? {
             return Ok(Some(Vec::new()));
         }

@@ -10,6 +10,7 @@ pub(crate) mod compat;
 mod copy_from;
 pub mod current_of;
 pub mod dependencies;
+mod domain_constraints;
 pub mod fold;
 pub(crate) mod generated_definitions;
 pub mod objects;

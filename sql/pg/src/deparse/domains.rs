@@ -11,7 +11,10 @@ use rupg_types::{Value, oid};
 
 use crate::{
     AnalyzerCatalog, DefinitionFunction, SessionSnapshot, TableName, oids,
-    parse::parsed::{ParsedStatement, name_of, not_yet, parse, quoted},
+    parse::{
+        parsed::{ParsedStatement, name_of, not_yet, parse, quoted},
+        tokens::Tokens,
+    },
     runtime::Runtime,
 };
 
@@ -26,9 +29,10 @@ pub enum DomainChange {
     Add(Option<String>, String),
     /// DROP CONSTRAINT; `true` with IF EXISTS.
     Drop(String, bool),
-    /// RENAME CONSTRAINT. VALIDATE CONSTRAINT is represented as a rename to the same name, because every constraint is
-    /// already valid.
+    /// RENAME CONSTRAINT.
     Rename(String, String),
+    /// VALIDATE CONSTRAINT.
+    Validate(String),
 }
 
 /// An ALTER DOMAIN statement.
@@ -38,6 +42,8 @@ pub struct AlterDomain {
     pub name: TableName,
     /// The change to apply to the domain.
     pub change: DomainChange,
+    /// The new constraint is NOT VALID, so stored values are not checked.
+    pub is_not_valid: bool,
 }
 
 /// Returns the text after the first token of this kind, up to the end of the statement.
@@ -53,8 +59,22 @@ fn behind(text: &str, kind: u16) -> Result<String> {
     }
 }
 
+/// Returns the condition after CHECK, with its parentheses.
+fn check_condition(text: &str) -> String {
+    let tokens = Tokens::new(text);
+    let start = tokens.all.iter().position(|own| own.kind == token::CHECK).unwrap_or_default() + 1;
+    text[tokens.span(start..tokens.until(start + 1, &[]) + 1)].to_owned()
+}
+
+/// Returns the name of a domain's new constraint: `given`, or else one that is not among `known`.
+fn new_constraint_name(domain: &str, given: Option<&String>, known: &[String]) -> String {
+    let numbered = (1..=known.len()).map(|number| format!("{domain}_check{number}"));
+    let mut generated = std::iter::once(format!("{domain}_check")).chain(numbered);
+    given.cloned().or_else(|| generated.find(|name| !known.contains(name))).unwrap_or_default()
+}
+
 impl AlterDomain {
-    /// Converts a parsed statement, or returns `None` if it is not ALTER DOMAIN. Fails with 0A000 for NOT VALID.
+    /// Converts a parsed statement, or returns `None` if it is not ALTER DOMAIN. Fails with 0A000 for ADD NOT NULL.
     pub fn of(statement: &ParsedStatement) -> Result<Option<Self>> {
         let owned = |name: Option<&str>| name.unwrap_or_default().to_owned();
         let (name, change) = match &statement.node {
@@ -71,22 +91,19 @@ impl AlterDomain {
                     (AlterDomainType::AD_SetNotNull, _) => DomainChange::NotNull(true),
                     (AlterDomainType::AD_DropNotNull, _) => DomainChange::NotNull(false),
                     (AlterDomainType::AD_DropConstraint, _) => DomainChange::Drop(constraint, alter.missing_ok),
-                    (AlterDomainType::AD_ValidateConstraint, _) => DomainChange::Rename(constraint.clone(), constraint),
-                    (_, Some(Node::Constraint(new)))
-                        if new.contype == ConstrType::CONSTR_CHECK && !new.skip_validation =>
-                    {
-                        DomainChange::Add(
-                            new.conname.as_deref().map(str::to_owned),
-                            behind(statement.text(), token::CHECK)?,
-                        )
+                    (AlterDomainType::AD_ValidateConstraint, _) => DomainChange::Validate(constraint),
+                    (_, Some(Node::Constraint(new))) if new.contype == ConstrType::CONSTR_CHECK => {
+                        DomainChange::Add(new.conname.as_deref().map(str::to_owned), check_condition(statement.text()))
                     }
-                    _ => return Err(not_yet("ALTER DOMAIN … ADD with NOT VALID or NOT NULL")),
+                    _ => return Err(not_yet("ALTER DOMAIN … ADD NOT NULL")),
                 };
                 (&alter.typeName[..], change)
             }
             _ => return Ok(None),
         };
-        Ok(Some(AlterDomain { name: name_of(name), change }))
+        let is_not_valid = matches!(&statement.node, Node::AlterDomainStmt(alter)
+            if matches!(&alter.def, Some(Node::Constraint(new)) if new.skip_validation));
+        Ok(Some(AlterDomain { name: name_of(name), change, is_not_valid }))
     }
 }
 
@@ -125,6 +142,45 @@ impl AnalyzerCatalog {
         own.find_map(|row| row.domain.as_ref()).map(|domain| (domain.base, domain.typmod))
     }
 
+    /// Returns the condition of the CHECK constraint with this oid, in parentheses.
+    fn condition_of(&self, constraint: u32) -> Result<String> {
+        Ok(check_condition(&self.shown(DefinitionFunction::Constraint, constraint, (&[], false))?.unwrap_or_default()))
+    }
+
+    fn domain_constraints(&self, id: u32) -> impl Iterator<Item = &rupg_catalog::Constraint> {
+        self.catalog().constraints().filter(move |own| oids::object_of(own.domain) == Some(id))
+    }
+
+    /// Returns the condition of the constraint `name` of the domain `id`; `None` if it is valid or does not exist.
+    pub fn unvalidated_condition(&self, id: u32, name: &str) -> Result<Option<String>> {
+        let found = self.domain_constraints(id).find(|own| own.name == name && !own.validated);
+        found.map(|own| self.condition_of(own.oid)).transpose()
+    }
+
+    /// Returns the stored statements that follow CREATE DOMAIN after `alter`: the marks of NOT VALID, and the comments.
+    pub fn after_domain_definition(&self, id: u32, alter: &AlterDomain) -> Result<Vec<String>> {
+        let (mut after, mut new_mark) = (self.clone(), None);
+        let find = |name: &String| self.domain_constraints(id).find(|own| own.name == *name).map(|own| own.oid);
+        match &alter.change {
+            DomainChange::Rename(old, new) if let Some(own) = find(old) => {
+                after.catalog_mut().rename_constraint(own, new)?
+            }
+            DomainChange::Validate(name) if let Some(own) = find(name) => {
+                after.catalog_mut().set_constraint_validated(own, true)?;
+            }
+            DomainChange::Drop(name, _) if let Some(own) = find(name) => {
+                after.catalog_mut().set_constraint_validated(own, true)?;
+                after.set_constraint_comment(own, None);
+            }
+            DomainChange::Add(name, _) if alter.is_not_valid => {
+                let known = Vec::from_iter(self.domain_constraints(id).map(|own| own.name.clone()));
+                new_mark = self.not_valid_mark(id, &new_constraint_name(&alter.name.1, name.as_ref(), &known));
+            }
+            _ => {}
+        }
+        Ok(after.not_valid_marks(id).into_iter().chain(new_mark).chain(after.comment_statements(id)).collect())
+    }
+
     /// Applies `change` to the domain with this object id, and returns its new definition: the part of CREATE DOMAIN
     /// after the name. Fails with 42809 if the object is not a domain, and with 42704 for an unknown constraint.
     pub fn altered_domain(&self, id: u32, change: &DomainChange) -> Result<String> {
@@ -138,10 +194,7 @@ impl AnalyzerCatalog {
         };
         let mut checks = Vec::new();
         for check in catalog.constraints_of_domain(row.oid).filter(|known| known.kind == ConKind::Check) {
-            checks.push((
-                check.name.clone(),
-                self.shown(DefinitionFunction::Constraint, check.oid, (&[], false))?.unwrap_or_default(),
-            ));
+            checks.push((check.name.clone(), self.condition_of(check.oid)?));
         }
         let default = domain.default.as_ref().map(|stored| self.shown_expression(stored, 0, &[])).transpose()?;
         let (mut default, mut not_null) = (default.map(|shown| shown.plain), domain.not_null);
@@ -159,12 +212,9 @@ impl AnalyzerCatalog {
             DomainChange::NotNull(new) => not_null = *new,
             DomainChange::Drop(name, _) => drop(checks.remove(place(name)?)),
             DomainChange::Rename(old, new) => checks[place(old)?].0.clone_from(new),
+            DomainChange::Validate(name) => _ = place(name)?,
             DomainChange::Add(name, condition) => {
-                let numbered = (0..).map(|number| {
-                    if number == 0 { format!("{}_check", row.name) } else { format!("{}_check{number}", row.name) }
-                });
-                let name = name.clone().or_else(|| numbered.take(known.len() + 1).find(|name| !known.contains(name)));
-                checks.push((name.unwrap_or_default(), format!("CHECK {condition}")));
+                checks.push((new_constraint_name(&row.name, name.as_ref(), &known), condition.clone()));
             }
         }
         let runtime = Runtime::naming(&facts, self);
@@ -185,7 +235,7 @@ impl AnalyzerCatalog {
         clauses.extend(collation.map(|own| format!("COLLATE {}", self.shown_collation(own.oid, &[]))));
         clauses.extend(default.map(|default| format!("DEFAULT ({default})")));
         clauses.extend(not_null.then(|| "NOT NULL".to_owned()));
-        clauses.extend(checks.iter().map(|(name, check)| format!("CONSTRAINT {} {check}", quoted(name))));
+        clauses.extend(checks.iter().map(|(name, check)| format!("CONSTRAINT {} CHECK {check}", quoted(name))));
         Ok(clauses.join(" "))
     }
 }

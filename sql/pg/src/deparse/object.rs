@@ -39,7 +39,7 @@ impl AnalyzerCatalog {
         let statements =
             statements.ok_or_else(|| not_yet(&format!("such a change of what {} is made of", found.name)))?;
         let marked = statements.into_iter().map(|text| aliases::with_markers_of(text, &stored.join("\n")));
-        Ok(marked.chain(now.comment_statements(id)).collect())
+        Ok(marked.chain(now.not_valid_marks(id)).chain(now.comment_statements(id)).collect())
     }
 
     /// Returns the COMMENT statements for object `id`, including those on its columns.

@@ -20,7 +20,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_types::Value;
 
 pub use cache::clear_function_cache;
-pub use stack::{CALL_STACK_BYTES, user_function_calls};
+pub use stack::{CALL_STACK_BYTES, is_in_user_function, user_function_calls};
 
 use self::{frame::Frame, stack::StackGuard};
 use crate::{

@@ -50,10 +50,8 @@ fn is_of_domain(table: &Table, at: usize, id: u32) -> bool {
 
 /// Returns the table locks of ALTER DOMAIN. Only the validation of a constraint blocks writers.
 pub fn locks(alter: &AlterDomain, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
-    let validates = match &alter.change {
-        DomainChange::Rename(old, new) => old == new,
-        change => matches!(change, DomainChange::NotNull(true) | DomainChange::Add(..)),
-    };
+    let validates = !alter.is_not_valid
+        && matches!(alter.change, DomainChange::NotNull(true) | DomainChange::Add(..) | DomainChange::Validate(_));
     let Some(domain) = find(catalog, alter).ok().filter(|_| validates) else { return Vec::new() };
     let checked = columns(catalog, domain.id).filter(|(table, at)| is_of_domain(table, *at, domain.id));
     checked.map(|(table, _)| (table.id, Mode::Share)).collect()
@@ -111,12 +109,23 @@ pub async fn alter(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterD
         .map_err(|error| SqlError::from(error.clone()).with_message(error.message().replace(&name, &old.name)))?;
     super::authorize::definition(&pending.catalog, &defined, (id, &names))?;
     let made = names.bind_object(id, &[(parsed.text(), &facts)], &names, binding::RenameMode::References)?.object;
-    for column in columns(&pending.catalog, old.id).collect::<Vec<_>>() {
-        check_rows(place, &pending.catalog, column, (&old, &change)).await?;
+    let before = analyzer_catalog::about(old.id, &pending.catalog)?;
+    let further = before.after_domain_definition(old.id, alter)?;
+    // Stored values are validated as they are for a new constraint.
+    let checked = match &change {
+        DomainChange::Validate(name) => before
+            .deparsing_aliases(None)?
+            .unvalidated_condition(old.id, name)?
+            .map(|condition| DomainChange::Add(None, aliases::with_markers_of(condition, &old.statements.join("\n")))),
+        other => (!alter.is_not_valid).then(|| other.clone()),
+    };
+    if let Some(change) = &checked {
+        for column in columns(&pending.catalog, old.id).collect::<Vec<_>>() {
+            check_rows(place, &pending.catalog, column, (&old, change)).await?;
+        }
     }
-    let comments = old.statements.iter().filter(|text| pg::definitions::is_comment(text)).cloned();
     pending.put_object(Arc::new(ObjectDescriptor {
-        statements: std::iter::once(create(&old.name)).chain(comments).collect(),
+        statements: std::iter::once(create(&old.name)).chain(further).collect(),
         is_bound: true,
         version: old.version + 1,
         tables: made.tables,

@@ -242,8 +242,8 @@ fn check_cursor(cursor: &pg::DeclareCursor, query: &StatementPlan) -> SqlResult<
 /// be tried in the executor.
 fn may_be_unknown(error: &SqlError) -> bool {
     let state = error.sqlstate.0;
-    // Class 22 (data exception) is included because only the analyser reports the position of an invalid value.
-    ["0A", "22", "42", "XX"].iter().any(|class| state.starts_with(class))
+    // Class 22 and 55P04 are included because only the analyser reports the position of an invalid value.
+    ["0A", "22", "42", "55P04", "XX"].iter().any(|class| state.starts_with(class))
 }
 
 /// Returns whether a result column is a `regclass` or another OID alias type, whose names only the executor resolves.

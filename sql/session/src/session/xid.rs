@@ -70,7 +70,7 @@ impl Session {
         let text = match (self.open(false)?.fixed_snapshot(), self.backend.xid_snapshot()) {
             (None, _) => {
                 // An id that the running statement has assigned is newer than the statement's snapshot.
-                let xmax = match self.backend.new_xid().filter(|_| !self.is_in_function()) {
+                let xmax = match self.backend.new_xid().filter(|_| !pg::is_in_user_function()) {
                     Some(own) => own,
                     None => self.gateway.config().pd.timestamp().await?.0,
                 };

@@ -126,6 +126,7 @@ impl AnalyzerCatalog {
         for used in references.iter().filter(|used| used.class != PG_CONSTRAINT).filter_map(|used| table_of(used.oid)) {
             object.tables.extend(Some(used).filter(|used| !object.tables.contains(used)));
         }
+        texts.extend(new.not_valid_marks(id));
         texts.extend(new.comment_statements(id));
         Ok(BoundObject { object, statements: texts, references, fingerprint })
     }
@@ -153,13 +154,13 @@ impl Binder<'_> {
         matches!(self.object.kind, ObjectKind::Trigger | ObjectKind::Rule)
     }
 
-    /// Returns true if this statement can be left out of the object's stored definition. COMMENT statements are
-    /// regenerated from the catalog. RENAME and SET SCHEMA are unnecessary if the new name can be written into the
+    /// Returns true if this statement can be left out of the object's stored definition. COMMENT and ALTER DOMAIN
+    /// are regenerated from the catalog. RENAME and SET SCHEMA are unnecessary if the new name can be written into the
     /// CREATE statement.
     fn is_implied(&self) -> bool {
         let parts = [ObjectType::OBJECT_COLUMN, ObjectType::OBJECT_ATTRIBUTE];
         let renames = match &self.tree {
-            Node::CommentStmt(_) => return true,
+            Node::CommentStmt(_) | Node::AlterDomainStmt(_) => return true,
             Node::RenameStmt(rename) => !parts.contains(&rename.renameType),
             other => matches!(other, Node::AlterObjectSchemaStmt(_)),
         };
