@@ -5,7 +5,7 @@ use std::{borrow::Cow, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, Table, analyzer_catalog,
-    error::{SqlError, SqlResult},
+    error::{SqlError, SqlResult, SqlState},
     name::quoted,
     types::{Datum, values},
 };
