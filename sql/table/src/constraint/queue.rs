@@ -28,8 +28,8 @@ use crate::{
 
 /// Maximum number of events in one batch.
 const BATCH_EVENTS: usize = 4096;
-/// A batch of up to this many constraint events behaves as if they ran in queue order. A larger batch is reordered to
-/// save requests: its events are grouped by constraint, and referential actions run before checks.
+/// A batch of up to this many checks and actions runs in queue order. In a larger one, the events of each constraint
+/// are grouped to save requests, as far as that keeps the outcome.
 const ORDERED_EVENTS: usize = 32;
 
 /// A change of one row. Where there are two versions, the old one comes first.
@@ -42,8 +42,8 @@ pub enum RowChange<'a> {
     /// The row was deleted.
     Delete(&'a [Datum]),
     /// An UPDATE moved the row out of this partition. Holds the old and the new row, both in this partition's column
-    /// order. The destination partition gets a separate `Insert`.
-    Move(&'a [Datum], &'a [Datum]),
+    /// order. The destination partition gets a separate `Insert`. The last field is the id of the statement's target.
+    Move(&'a [Datum], &'a [Datum], u32),
 }
 
 /// Work that [`ConstraintEnforcer::advance`] cannot do itself, and asks its caller to do.
@@ -77,6 +77,8 @@ pub struct EventQueue {
     /// The events of the current batch that have not run yet, in groups. The events of a group are the same check or
     /// action, for different row values.
     pub(super) groups: VecDeque<Vec<Event>>,
+    /// The events of the current batch, if it has actions and is not grouped yet. They run before `groups`.
+    ungrouped: Vec<Event>,
     /// The SQL statements of pending referential actions, such as ON DELETE CASCADE. They run before the remaining
     /// events.
     pub(super) actions: VecDeque<Statement>,
@@ -100,6 +102,7 @@ impl EventQueue {
             position: 0,
             prefetched_to: 0,
             groups,
+            ungrouped: Vec::new(),
             actions,
             tables,
             locks,
@@ -122,6 +125,7 @@ impl EventQueue {
     pub fn is_empty(&self) -> bool {
         self.position == self.records.len()
             && self.groups.is_empty()
+            && self.ungrouped.is_empty()
             && self.actions.is_empty()
             && self.exclusions.is_none()
     }
@@ -155,10 +159,13 @@ impl ConstraintEnforcer<'_> {
         let (old, new) = match change {
             RowChange::Insert(new) => (None, Some(new)),
             RowChange::Update(old, new) => (Some(old), Some(new)),
-            RowChange::Delete(old) | RowChange::Move(old, _) => (Some(old), None),
+            RowChange::Delete(old) | RowChange::Move(old, ..) => (Some(old), None),
         };
         let has_foreign_keys = !self.state.replica && !table.family.keys_disabled;
         for (child, key) in written.referrers.iter().filter(|_| has_foreign_keys) {
+            if let RowChange::Move(.., target) = change {
+                self.check_move(table, target, key)?;
+            }
             let Some((event, old)) = foreign::removal(table, *child, key, change).zip(old) else { continue };
             queue.push(&event)?;
             // Make the transaction fail if a Raft leader change loses its lock on this parent row. Without the lock,
@@ -182,6 +189,24 @@ impl ConstraintEnforcer<'_> {
             }
         }
         self.queue_exclusions(queue, &written.target, old, new)
+    }
+
+    /// Fails with 0A000, as PostgreSQL does, if a row leaves the partition `source` while `key` references a table
+    /// between that and the statement's `target`.
+    fn check_move(&self, source: &Table, target: u32, key: &ForeignKeyDescriptor) -> SqlResult<()> {
+        let catalog = &self.state.catalog;
+        let mut between = catalog.upwards(source.id).skip(1).take_while(|table| table.id != target);
+        let Some((ancestor, root)) = between.find(|table| table.id == key.parent).zip(catalog.by_id(target)) else {
+            return Ok(());
+        };
+        let (ancestor, root) = (&ancestor.name, &root.name);
+        let message = "cannot move tuple across partitions when a non-root ancestor of the source partition is \
+                       directly referenced in a foreign key";
+        Err(SqlError::new(catalog::error::SqlState::FEATURE_NOT_SUPPORTED, message)
+            .with_detail(format!(
+                "A foreign key points to ancestor \"{ancestor}\" but not the root ancestor \"{root}\"."
+            ))
+            .with_hint(format!("Consider defining the foreign key on table \"{root}\".")))
     }
 
     /// Queues the checks of the exclusion constraints whose values a row has received. A row that has moved to another
@@ -259,6 +284,10 @@ impl ConstraintEnforcer<'_> {
             if let Some(statement) = queue.actions.pop_front() {
                 return Ok(Some(Step::Action(statement)));
             }
+            if !queue.ungrouped.is_empty() {
+                let groups = Box::pin(self.in_safe_order(std::mem::take(&mut queue.ungrouped))).await?;
+                groups.into_iter().rev().for_each(|group| queue.groups.push_front(group));
+            }
             if let Some(first) = queue.groups.front().and_then(|group| group.first()) {
                 if matches!(first.kind, EventKind::Trigger(_)) {
                     return Ok(queue.groups.pop_front().and_then(|mut group| group.pop()).map(Step::Trigger));
@@ -301,22 +330,25 @@ impl ConstraintEnforcer<'_> {
                 _ => batch.push(event),
             }
         }
-        let is_ordered = batch.len() <= ORDERED_EVENTS && batch.iter().any(is_action) && !batch.iter().all(is_action);
-        let (mut groups, known) = (Vec::<Vec<Event>>::new(), queue.locks.len());
-        for event in batch {
-            let candidates = if is_ordered { 1 } else { groups.len() };
-            match groups.iter_mut().rev().take(candidates).find(|group| are_alike(&group[0], &event)) {
-                Some(group) => group.push(event),
-                None => groups.push(vec![event]),
+        let (known, mut kinds) = (queue.locks.len(), Vec::<&Event>::new());
+        for event in &batch {
+            if !kinds.iter().any(|kind| are_alike(kind, event)) {
+                kinds.push(event);
             }
         }
-        groups.sort_by_key(|group| !is_ordered && !is_action(&group[0]));
-        for lock in groups.iter().flat_map(|group| self.table_locks(&group[0])) {
+        for lock in kinds.iter().flat_map(|event| self.table_locks(event)) {
             if !queue.locks.contains(&lock) {
                 queue.locks.push(lock);
             }
         }
-        queue.groups.extend(groups.into_iter().chain(trigger));
+        let actions = kinds.iter().filter(|event| is_action(event)).count();
+        let is_ordered = batch.len() <= ORDERED_EVENTS && actions > 0 && actions < kinds.len();
+        if is_ordered || actions == 0 || kinds.len() == 1 {
+            queue.groups.extend(grouped(batch, is_ordered));
+        } else {
+            queue.ungrouped = batch;
+        }
+        queue.groups.extend(trigger);
         Ok(queue.locks[known..].to_vec())
     }
 
@@ -378,12 +410,26 @@ impl ConstraintEnforcer<'_> {
     }
 }
 
+/// Collects alike events into groups. With `keeps_order`, only those that follow each other.
+pub(super) fn grouped(events: impl IntoIterator<Item = Event>, keeps_order: bool) -> Vec<Vec<Event>> {
+    let mut groups = Vec::<Vec<Event>>::new();
+    for event in events {
+        let candidates = if keeps_order { 1 } else { groups.len() };
+        match groups.iter_mut().rev().take(candidates).find(|group| are_alike(&group[0], &event)) {
+            Some(group) => group.push(event),
+            None => groups.push(vec![event]),
+        }
+    }
+    groups
+}
+
 /// Whether an event changes rows.
-fn is_action(event: &Event) -> bool {
+pub(super) fn is_action(event: &Event) -> bool {
     matches!(event.kind, EventKind::Removal { action: Action::Cascade | Action::SetNull | Action::SetDefault, .. })
 }
 
-fn are_alike(left: &Event, right: &Event) -> bool {
+/// Whether two events are the same check or action, for any rows.
+pub(super) fn are_alike(left: &Event, right: &Event) -> bool {
     let shape = |event: &Event| match &event.kind {
         EventKind::Removal { child, new, .. } => (event.table, event.constraint, Some((*child, new.len()))),
         _ => (event.table, event.constraint, None),

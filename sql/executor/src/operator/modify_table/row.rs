@@ -374,7 +374,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         self.queue_events(&new_table, Operation::Insert, [None, Some(&row)], true)?;
         let mut as_old = change.row.clone();
         table.positions.iter().zip(&new_table.positions).for_each(|(old, new)| as_old[*old] = row[*new].clone());
-        self.queue_constraints(table, RowChange::Move(&change.old, &as_old))?;
+        let target = self.node.relation.table.as_ref().map_or(table.table().id, |target| target.id);
+        self.queue_constraints(table, RowChange::Move(&change.old, &as_old, target))?;
         self.finish_row(Row::Stored(&new_table, &row), Operation::Update).map(|()| Outcome::Written)
     }
 }

@@ -104,17 +104,23 @@ impl ConstraintEnforcer<'_> {
     ) -> SqlResult<()> {
         let catalog = &self.state.catalog;
         let old = Vec::from_iter(removed_keys(events).map(|(old, _)| old.to_vec()));
-        let is_back = match events.first().map(|event| &event.kind) {
-            Some(EventKind::Removal { action: Action::Restrict, .. }) => vec![false; old.len()],
-            _ => self.present(parent, &catalog.key_within(key, parent)?, &old).await?,
-        };
+        let mut is_back = vec![false; old.len()];
+        if !matches!(events.first().map(|event| &event.kind), Some(EventKind::Removal { action: Action::Restrict, .. }))
+        {
+            for holder in catalog.referenced_partitions(parent.id) {
+                if holder.family.partitioned_by.is_none() {
+                    let present = self.present(holder, &catalog.key_within(key, holder)?, &old).await?;
+                    is_back.iter_mut().zip(present).for_each(|(is_back, is_present)| *is_back |= is_present);
+                }
+            }
+        }
         let gone = old.iter().zip(is_back).filter(|(_, is_back)| !is_back);
         let wanted =
             gone.filter_map(|(old, _)| self.of_children(child, key, old).transpose()).collect::<SqlResult<Vec<_>>>()?;
         let Some(row) = self.children(child, key, &wanted)?.any(&self.state.locking).await? else { return Ok(()) };
         let values = parent_values((child, self.parent(key)?), key, &at(&row, &key.columns))?;
         let (child, key) = catalog.declared_key(child, key);
-        Err(referenced(child, parent, &catalog.key_within(key, parent)?, &values.unwrap_or_default()))
+        Err(referenced(child, parent, &catalog.constraint_within(key, parent)?, &values.unwrap_or_default()))
     }
 }
 

@@ -17,6 +17,7 @@
 mod actions;
 mod checks;
 mod children;
+mod order;
 mod parents;
 
 pub use actions::Statement;
@@ -111,8 +112,13 @@ pub(super) fn removal(table: &Table, child: u32, key: &ForeignKeyDescriptor, cha
         RowChange::Insert(_) => return None,
         RowChange::Delete(old) => (old, None),
         // If the foreign key references only this partition, a row that moves out of it counts as deleted.
-        RowChange::Move(old, _) if key.parent == table.id => (old, None),
-        RowChange::Update(old, new) | RowChange::Move(old, new) => (old, Some(new)),
+        RowChange::Move(old, ..) if key.parent == table.id => (old, None),
+        RowChange::Update(old, new) | RowChange::Move(old, new, _) => (old, Some(new)),
+    };
+    // For a foreign key to a partitioned table, a move between its partitions is an update of the statement's target.
+    let table = match change {
+        RowChange::Move(.., target) if new.is_some() => target,
+        _ => table.id,
     };
     // A value that is equal but not identical counts as changed, such as citext in another letter case.
     let is_kept = new.is_some_and(|new| key.referenced.iter().all(|at| is_identical(&old[*at], &new[*at])));
@@ -122,7 +128,7 @@ pub(super) fn removal(table: &Table, child: u32, key: &ForeignKeyDescriptor, cha
     let action = if new.is_some() { key.on_update } else { key.on_delete };
     let deferral = if action == Action::NoAction { key.deferral } else { Deferral::Never };
     let (old, new) = (at(old, &key.referenced), new.map(|new| at(new, &key.referenced)).unwrap_or_default());
-    Some(Event { table: table.id, constraint: key.id, deferral, kind: EventKind::Removal { child, action, old, new } })
+    Some(Event { table, constraint: key.id, deferral, kind: EventKind::Removal { child, action, old, new } })
 }
 
 /// Returns the old and the new values of each deleted or updated parent key ([`EventKind::Removal`]) in `events`.

@@ -1,0 +1,189 @@
+//! The order of a batch that has referential actions.
+//!
+//! PostgreSQL runs the checks and actions row by row. Running them constraint by constraint, actions first, takes far
+//! fewer requests, and has the same outcome unless an action changes what another event sees. So only the events that
+//! may interfere keep their order.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use catalog::{ForeignKeyDescriptor, Table, error::SqlResult, foreign_key::Action};
+
+use super::{at, name_of};
+use crate::constraint::{
+    ConstraintEnforcer, Event, EventKind,
+    queue::{are_alike, grouped, is_action},
+};
+
+/// The events of a batch that are the same check or action, for different rows.
+struct Group {
+    events: Vec<Event>,
+    /// The position in the batch of each event.
+    positions: Vec<usize>,
+}
+
+/// What the events of a referential action change.
+struct Write<'a> {
+    child: &'a Table,
+    key: &'a ForeignKeyDescriptor,
+    action: Action,
+    /// The positions of the assigned columns. `None` if rows are deleted.
+    columns: Option<Vec<usize>>,
+}
+
+impl Write<'_> {
+    /// Returns whether the action may remove rows of `table`, or change one of these columns in them.
+    fn changes(&self, table: &Table, columns: &[usize]) -> bool {
+        self.child.id == table.id && self.columns.as_ref().is_none_or(|own| own.iter().any(|at| columns.contains(at)))
+    }
+
+    /// Returns whether the action can only end references, and never makes a row reference another key.
+    fn only_removes(&self) -> bool {
+        self.columns.is_none() || self.action == Action::SetNull
+    }
+
+    /// Returns whether a changed row may violate a NOT NULL or CHECK constraint.
+    fn may_fail(&self) -> bool {
+        let has_not_null = |columns: &[usize]| columns.iter().any(|at| !self.child.columns[*at].nullable);
+        self.columns.as_deref().is_some_and(|columns| {
+            !self.child.checks.is_empty() || (self.action != Action::Cascade && has_not_null(columns))
+        })
+    }
+}
+
+impl ConstraintEnforcer<'_> {
+    /// Splits a batch into groups of alike events, in an order that has the outcome of running them one by one. The
+    /// tables that the events read must be locked.
+    pub(in crate::constraint) async fn in_safe_order(&self, batch: Vec<Event>) -> SqlResult<Vec<Vec<Event>>> {
+        let mut groups = Vec::<Group>::new();
+        for (position, event) in batch.into_iter().enumerate() {
+            match groups.iter_mut().find(|group| are_alike(&group.events[0], &event)) {
+                Some(group) => {
+                    group.events.push(event);
+                    group.positions.push(position);
+                }
+                None => groups.push(Group { events: vec![event], positions: vec![position] }),
+            }
+        }
+        let mut keeps_order = vec![false; groups.len()];
+        for at in 0..groups.len() {
+            for other in self.interfering(&groups, at).await? {
+                (keeps_order[at], keeps_order[other]) = (true, true);
+            }
+        }
+        let (mut actions, mut ordered, mut checks) = (Vec::new(), Vec::new(), Vec::new());
+        for (Group { events, positions }, keeps_order) in groups.into_iter().zip(keeps_order) {
+            match keeps_order {
+                true => ordered.extend(positions.into_iter().zip(events)),
+                false if is_action(&events[0]) => actions.push(events),
+                false => checks.push(events),
+            }
+        }
+        ordered.sort_by_key(|(position, _)| *position);
+        actions.extend(grouped(ordered.into_iter().map(|(_, event)| event), true));
+        actions.extend(checks);
+        Ok(actions)
+    }
+
+    fn write_of(&self, event: &Event) -> Option<Write<'_>> {
+        let EventKind::Removal { child, action, new, .. } = &event.kind else { return None };
+        let (child, key) = self.foreign_key(*child, event.constraint).filter(|_| is_action(event))?;
+        let deletes = new.is_empty() && *action == Action::Cascade;
+        Some(Write { child, key, action: *action, columns: (!deletes).then(|| key.set_by(new.is_empty())) })
+    }
+
+    /// Returns the groups of actions whose order relative to the group `at` may change the outcome.
+    async fn interfering(&self, groups: &[Group], at: usize) -> SqlResult<Vec<usize>> {
+        let (event, catalog) = (&groups[at].events[0], &self.state.catalog);
+        let others = groups.iter().enumerate().filter(|(other, _)| *other != at);
+        let mut writes =
+            Vec::from_iter(others.filter_map(|(other, own)| Some((other, self.write_of(&own.events[0])?))));
+        match (&event.kind, self.write_of(event)) {
+            (_, Some(own)) => writes.retain(|(_, other)| {
+                let is_same_table = own.child.id == other.child.id;
+                (catalog.has_triggers(own.child.id) && catalog.has_triggers(other.child.id))
+                    || (is_same_table && own.may_fail())
+                    || (own.columns.is_some() && own.changes(other.child, &other.key.columns))
+            }),
+            (EventKind::Reference { .. }, _)
+                if let Some((child, key)) = self.foreign_key(event.table, event.constraint) =>
+            {
+                writes.retain(|(_, other)| {
+                    let holds_parents = catalog.upwards(other.child.id).any(|table| table.id == key.parent);
+                    let changes_parents = holds_parents
+                        && catalog
+                            .key_within(key, other.child)
+                            .is_ok_and(|own| other.changes(other.child, &own.referenced));
+                    changes_parents || other.changes(child, &key.columns)
+                });
+            }
+            (EventKind::Removal { child, .. }, _)
+                if let Some((child, key)) = self.foreign_key(*child, event.constraint) =>
+            {
+                writes.retain(|(_, other)| other.changes(child, &key.columns));
+                if !writes.is_empty()
+                    && writes.iter().all(|(_, other)| other.only_removes())
+                    && !self.has_child_removed_later((child, key), &groups[at], groups, &writes).await?
+                {
+                    writes.clear();
+                }
+            }
+            _ => writes.clear(),
+        }
+        Ok(writes.into_iter().map(|(other, _)| other).collect())
+    }
+
+    /// Returns whether one of `checks` would find a referencing row that only a later one of the `writes` removes.
+    async fn has_child_removed_later(
+        &self,
+        (child, key): (&Table, &ForeignKeyDescriptor),
+        checks: &Group,
+        groups: &[Group],
+        writes: &[(usize, Write<'_>)],
+    ) -> SqlResult<bool> {
+        let checked = self.first_positions(child, key, checks)?;
+        let mut removed = Vec::new();
+        for (group, write) in writes {
+            removed.push(self.first_positions(child, write.key, &groups[*group])?);
+        }
+        let mut children = self.children_of_removed(child, key, &checks.events)?;
+        while let Some(rows) = children.next().await? {
+            for row in rows.iter().map(|change| &change.row) {
+                let removal = removed.iter().filter_map(|positions| positions.of(row)).min();
+                if removal.zip(checked.of(row)).is_some_and(|(removal, check)| check < removal) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    fn first_positions<'k>(
+        &self,
+        child: &Table,
+        key: &'k ForeignKeyDescriptor,
+        group: &Group,
+    ) -> SqlResult<KeyPositions<'k>> {
+        let (encodings, mut positions) = (self.child_encodings(child, key)?, BTreeMap::new());
+        for ((old, _), position) in super::removed_keys(&group.events).zip(&group.positions) {
+            if let Some(old) = self.of_children(child, key, old)? {
+                positions.entry(name_of(&old, &encodings)).or_insert(*position);
+            }
+        }
+        Ok(KeyPositions { key, encodings, positions })
+    }
+}
+
+/// For each key that a group of events removes, the position in the batch of the first such event.
+struct KeyPositions<'a> {
+    key: &'a ForeignKeyDescriptor,
+    encodings: Vec<crate::codec::key::KeyColumn>,
+    positions: BTreeMap<Bytes, usize>,
+}
+
+impl KeyPositions<'_> {
+    /// Returns the position of the first event that concerns this referencing row.
+    fn of(&self, row: &[catalog::types::Datum]) -> Option<usize> {
+        self.positions.get(&name_of(&at(row, &self.key.columns), &self.encodings)).copied()
+    }
+}
