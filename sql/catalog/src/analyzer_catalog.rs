@@ -254,6 +254,7 @@ pub fn for_change(statement: &pg::ParsedStatement, snapshot: &CatalogSnapshot) -
     let words = words(text);
     let named = snapshot.candidates_in(&words).into_iter().filter_map(|id| snapshot.object(id));
     let named = named.filter(|object| object.kind != ObjectKind::Schema && names_object(text, &words, object));
+    let named = named.filter(|object| snapshot.searched().begins_with_temporary || !needs_schema(&words, object));
     let changed = with_users(named.map(|object| object.id), snapshot);
     changed.iter().for_each(|id| wanted.by_id(*id));
     wanted.unnamed();
@@ -278,6 +279,15 @@ fn names_object(text: &str, words: &BTreeSet<String>, object: &Object) -> bool {
         ObjectKind::Operator => names.any(|name| text.contains(name) || words.contains(name)),
         _ => names.any(|name| has_name(text, words, name)),
     }
+}
+
+/// Returns true for a temporary function or operator if a text with these `words` names no temporary schema. The search
+/// path never finds such an object (PostgreSQL manual, `search_path`).
+fn needs_schema(words: &BTreeSet<String>, object: &Object) -> bool {
+    matches!(object.kind, ObjectKind::Function | ObjectKind::Operator)
+        && object.schema.starts_with(TEMPORARY)
+        && !words.contains("pg_temp")
+        && !words.contains(&object.schema)
 }
 
 /// Returns the ids in `first` and all ids that are transitively reachable from them through `step`.
@@ -429,7 +439,7 @@ impl<'a> RequestedObjects<'a> {
         // `pg_relation_size` and similar functions take a `regclass` argument without an explicit cast, so a text that
         // calls them may refer to any relation.
         self.speaks |= words.iter().any(|word| word.starts_with("pg_") && word.ends_with("_size"));
-        self.speaks |= words.iter().any(|word| word.starts_with("pg_partition_"));
+        self.speaks |= words.iter().any(|word| word.starts_with("pg_partition_") || word == "pg_filenode_relation");
         self.names_collations |= words.iter().any(|word| spoken_kind(word) == Some(ObjectKind::Collation));
         if words.contains(cluster::FLAREDB) {
             let views = words
@@ -462,7 +472,11 @@ impl<'a> RequestedObjects<'a> {
         let is_near = |object: &Object| {
             object.rule_of.and_then(|id| snapshot.by_id(id)).is_none_or(|table| is_named(&table.name))
         };
-        let named = |object: &&Object| names_object(text, &words, object) && is_near(object);
+        // With `pg_temp` first on the search path, a definition without a schema may replace a temporary function.
+        let may_replace = self.constraints && snapshot.searched().begins_with_temporary;
+        let named = |object: &&Object| {
+            names_object(text, &words, object) && is_near(object) && (may_replace || !needs_schema(&words, object))
+        };
         for id in snapshot.candidates_in(&words) {
             snapshot.by_id(id).into_iter().filter(|table| is_named(&table.name)).for_each(|table| self.table(table));
             snapshot.object(id).into_iter().filter(named).for_each(|object| self.object(object));
@@ -591,6 +605,10 @@ fn with_relations(mut names: AnalyzerCatalog, snapshot: &CatalogSnapshot) -> Sql
     }
     for view in snapshot.of_kind(ObjectKind::View) {
         names.add_name(oids::view(view.id), &view.schema, &view.name)?;
+    }
+    for toast in snapshot.tables().filter_map(|table| crate::toast::ToastTable::of(table)) {
+        let schema = toast.schema();
+        toast.relations().iter().try_for_each(|(oid, name)| names.add_name(*oid, &schema, name))?;
     }
     Ok(names)
 }

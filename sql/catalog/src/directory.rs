@@ -39,8 +39,9 @@ impl DirectoryKey {
     /// keys.
     pub(super) fn of_table(table: &TableDescriptor) -> impl Iterator<Item = Self> {
         let names = table.relation_names().chain(table.foreign_keys.iter().map(|key| &key.name));
+        let names = names.map(String::as_str).chain(table.partition_constraints().map(|(.., name)| name));
         let named = table.family.callable.named().iter().map(|id| DirectoryKey::MadeOf(*id));
-        names.map(|name| Self::name(name)).chain(table.member_ids().map(DirectoryKey::Member)).chain(named)
+        names.map(Self::name).chain(table.member_ids().map(DirectoryKey::Member)).chain(named)
     }
 
     pub(super) fn of_object(object: &ObjectDescriptor) -> impl Iterator<Item = Self> {

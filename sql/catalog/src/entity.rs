@@ -97,6 +97,9 @@ impl CatalogSnapshot {
                 .find(|(_, own)| Some(own.id) == id_of(oid))
                 .map(|(table, own)| Entity::Policy(table, own)),
             (PG_TYPE, Some(table)) => Some(Entity::RowType(table)),
+            (PG_CONSTRAINT, Some(_)) if let Some(own) = self.partition_constraint_with(oid) => {
+                Some(Entity::Constraint(own.child, own.name))
+            }
             (PG_CONSTRAINT, Some(table)) => Some(Entity::Constraint(table, oids::constraints(table).find(is_it)?.1)),
             (PG_CLASS, Some(table)) if column != 0 => Some(Entity::Column(table, position(table, column)?)),
             (PG_CLASS, Some(table)) if address == table.address() => Some(Entity::Table(table)),

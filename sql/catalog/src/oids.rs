@@ -151,12 +151,13 @@ pub fn access_method(name: &str) -> u32 {
     builtin.or_else(|| pg::extensions::access_method(name)).unwrap_or(BTREE)
 }
 
-/// Returns the oid of `pg_catalog`, `public` or `information_schema`. Fails with 3F000 for any other name.
+/// Returns the oid of a schema that every database has. Fails with 3F000 for any other name.
 pub fn namespace(name: &str) -> SqlResult<u32> {
     match name {
         "pg_catalog" => Ok(PG_CATALOG_NAMESPACE),
         PUBLIC_SCHEMA => Ok(PUBLIC_NAMESPACE),
         "information_schema" => Ok(INFORMATION_NAMESPACE),
+        "pg_toast" => Ok(TOAST_NAMESPACE),
         _ => Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist"))),
     }
 }
@@ -167,14 +168,22 @@ pub fn schema_of(snapshot: &CatalogSnapshot, name: &str) -> u32 {
     namespace(name).ok().or_else(made).unwrap_or_else(|| temporary(name))
 }
 
+/// The first oid for temporary schemas. Those of their TOAST schemas follow, and end where the oids of column defaults
+/// begin.
+const FIRST_TEMPORARY: u32 = 3_200_000_000;
+/// The number of oids for temporary schemas.
+const TEMPORARY_ROOM: u32 = 50_000_000;
+
 /// The oid of a session's schema for temporary relations.
 pub fn temporary(schema: &str) -> u32 {
-    /// The first oid for temporary schemas. Their range ends where the oids of column defaults begin.
-    const FIRST: u32 = 3_200_000_000;
-    const ROOM: u32 = 100_000_000;
     // The schema name ends with the session's process id.
     let pid = schema.rsplit('_').next().and_then(|pid| pid.parse::<u32>().ok());
-    FIRST + pid.unwrap_or(0) % ROOM
+    FIRST_TEMPORARY + pid.unwrap_or(0) % TEMPORARY_ROOM
+}
+
+/// The oid of the schema for the TOAST tables of a temporary schema's tables.
+pub fn temporary_toast(schema: &str) -> u32 {
+    temporary(schema) + TEMPORARY_ROOM
 }
 
 /// Returns the temporary schemas that contain objects, plus the session's own.
@@ -192,6 +201,7 @@ pub fn namespace_name(oid: u32) -> Option<&'static str> {
         PG_CATALOG_NAMESPACE => Some("pg_catalog"),
         PUBLIC_NAMESPACE => Some(PUBLIC_SCHEMA),
         INFORMATION_NAMESPACE => Some("information_schema"),
+        TOAST_NAMESPACE => Some("pg_toast"),
         _ => None,
     }
 }

@@ -72,6 +72,10 @@ impl Authority for CatalogSnapshot {
         self.searched().begins_with_builtins
     }
 
+    fn begins_with_temporary(&self) -> bool {
+        self.searched().begins_with_temporary
+    }
+
     fn role_names(&self) -> RoleNames {
         self.names_of_roles().clone()
     }

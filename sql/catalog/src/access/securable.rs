@@ -163,6 +163,7 @@ impl Securable {
         let own = (owner, all_privileges(self.class));
         let granted = match self.class {
             _ if !self.is_builtin() => None,
+            Class::Schema if self.oid == oids::TOAST_NAMESPACE => None,
             Class::Schema => Some([own, (PUBLIC, acl::USAGE)]),
             Class::Table | Class::View if !PRIVATE_RELATIONS.contains(&self.name.as_str()) => {
                 Some([own, (PUBLIC, acl::SELECT)])
@@ -253,6 +254,9 @@ impl CatalogSnapshot {
                 .or_else(|| self.table_of_index(Some(schema), name).map(|table| Securable::index(table, name)))
         };
         let found = match schema {
+            Some(schema) if schema.starts_with(crate::toast::SCHEMA) => {
+                return Err(SqlError::unsupported("a statement on a TOAST table"));
+            }
             Some(schema) => inside(schema).ok_or_else(|| SqlError::undefined_table(&format!("{schema}.{name}")))?,
             None => [PG_CATALOG]
                 .into_iter()

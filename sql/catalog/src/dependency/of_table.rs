@@ -134,10 +134,20 @@ impl DependencyCollector<'_> {
         for key in &table.foreign_keys {
             let own = Address::new(PG_CONSTRAINT, oids::of(key.id));
             self.over(own, key.columns.iter().copied());
-            for parent in catalog.with_partitions(key.parent) {
+            let count = if catalog.inherited_key(table, key).is_some() { 1 } else { usize::MAX };
+            let constraint_for = |parent: &Table| {
+                parent.partition_constraint(key.id).map(|(id, _)| Address::new(PG_CONSTRAINT, oids::of(id)))
+            };
+            for parent in catalog.with_partitions(key.parent).into_iter().take(count) {
                 let Ok(key) = catalog.key_within(key, parent) else { continue };
-                self.rows.add(own, Normal, columns(parent, key.referenced.iter().copied()));
-                self.rows.add(own, Normal, [Address::relation(oids::index_of_key(parent, &key))]);
+                let dependent = constraint_for(parent).unwrap_or(own);
+                if dependent != own {
+                    self.over(dependent, key.columns.iter().copied());
+                    let above = catalog.partitioned(parent.id).and_then(constraint_for);
+                    self.rows.add(dependent, Internal, [above.unwrap_or(own)]);
+                }
+                self.rows.add(dependent, Normal, columns(parent, key.referenced.iter().copied()));
+                self.rows.add(dependent, Normal, [Address::relation(oids::index_of_key(parent, &key))]);
             }
         }
     }

@@ -49,11 +49,24 @@ pub enum AnnotationKind {
     KeyIncluded = 23,
     /// The oid of the composite type of a typed table (`reloftype`).
     OfType = 30,
+    /// The id and the name, comma-separated, of the constraint that a foreign key to an ancestor has for this
+    /// partition. The annotation's `part` is the id of the foreign key.
+    PartitionConstraint = 80,
+    /// The table's storage parameters with the prefix `toast.`, as comma-separated `name=value` pairs without it.
+    ToastParameters = 81,
+    /// The text of a column's value in the rows that were stored before the column was added (`attmissingval`).
+    MissingValue = 82,
+    /// The names that the columns of an index had at its creation, separated by [`NAME_SEPARATOR`]. It is set when one
+    /// of them is renamed, because an index keeps the old names. The primary key's `part` is [`WHOLE`].
+    IndexColumnNames = 83,
 }
 
 /// The `part` value for an annotation on the table as a whole. Any other `part` is the id of a column, an index or a
 /// CHECK constraint. These ids are never reused.
 pub const WHOLE: u32 = 0;
+
+/// The separator in a list of names, which no name can contain.
+pub const NAME_SEPARATOR: &str = "\0";
 
 /// A table's annotations, keyed by their kind and the part of the table (column, index, check) that they apply to.
 pub type Annotations = BTreeMap<u64, String>;
@@ -89,6 +102,19 @@ impl TableDescriptor {
     /// Like `annotation`, for a value that is a comma-separated list. Returns the list's items.
     pub fn annotations(&self, topic: AnnotationKind, part: u32) -> impl Iterator<Item = &str> {
         self.annotation(topic, part).into_iter().flat_map(|list| list.split(','))
+    }
+
+    /// Returns the id and the name of the constraint that the foreign key `key` has for this partition.
+    pub fn partition_constraint(&self, key: u32) -> Option<(u32, &str)> {
+        let (id, name) = self.annotation(AnnotationKind::PartitionConstraint, key)?.split_once(',')?;
+        Some((id.parse().ok()?, name))
+    }
+
+    /// Returns the id of each foreign key that has a constraint for this partition, with the id and the name of that.
+    pub fn partition_constraints(&self) -> impl Iterator<Item = (u32, u32, &str)> {
+        let [first, last] = [0, u32::MAX].map(|part| key(AnnotationKind::PartitionConstraint, part));
+        let keys = self.family.annotations.range(first..=last).map(|(own, _)| *own as u32);
+        keys.filter_map(|key| self.partition_constraint(key).map(|(id, name)| (key, id, name)))
     }
 
     /// Returns the positions of the columns after the primary key's INCLUDE.

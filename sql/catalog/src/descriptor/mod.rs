@@ -502,11 +502,12 @@ impl TableDescriptor {
         self.public_indexes().find(|index| index.is_strict() && index.is_over(columns)).map(|index| index.id)
     }
 
-    /// Returns the ids of the table's secondary indexes, checks and foreign keys.
+    /// Returns the ids of the table's secondary indexes, checks, foreign keys and partition constraints.
     pub fn member_ids(&self) -> impl Iterator<Item = u32> {
         let indexes =
             self.indexes.iter().map(|index| index.id).chain(self.expression_indexes.iter().map(|index| index.id));
-        indexes.chain(self.checks.iter().map(|check| check.id)).chain(self.foreign_keys.iter().map(|key| key.id))
+        let keys = self.foreign_keys.iter().map(|key| key.id).chain(self.partition_constraints().map(|(_, id, _)| id));
+        indexes.chain(self.checks.iter().map(|check| check.id)).chain(keys)
     }
 
     /// The names of the table and of its indexes.

@@ -90,6 +90,8 @@ pub struct SearchPathAndRole {
     pub builtins_at: usize,
     /// Whether the search path starts with `pg_catalog`, which is then the current schema.
     pub begins_with_builtins: bool,
+    /// Whether the search path starts with `pg_temp`, so that new objects are temporary.
+    pub begins_with_temporary: bool,
     /// The session's current user and session user, and the settings that affect their access.
     pub actor: SessionRoles,
     /// The ids of the partitions that this transaction still scans although DETACH PARTITION CONCURRENTLY has begun on
@@ -106,6 +108,7 @@ impl Default for SearchPathAndRole {
             temporary_at: 0,
             builtins_at: 0,
             begins_with_builtins: false,
+            begins_with_temporary: false,
             actor: SessionRoles::default(),
             snapshot_partitions: Vec::new(),
         }
@@ -251,6 +254,8 @@ impl CatalogSnapshot {
             |schema: &str| SqlError::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist"));
         match name.schema.as_deref() {
             None | Some("pg_temp") if temporary => Ok(self.searched.temporary.to_string()),
+            None if self.searched.begins_with_temporary => Ok(self.searched.temporary.to_string()),
+            Some(own) if own == &*self.searched.temporary => Ok(own.to_owned()),
             Some(_) if temporary => Err(SqlError::new(
                 SqlState::INVALID_TABLE_DEFINITION,
                 "cannot create temporary relation in non-temporary schema",
@@ -259,7 +264,12 @@ impl CatalogSnapshot {
                 SqlError::new(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected to create in")
             }),
             Some("pg_temp") => Ok(self.searched.temporary.to_string()),
-            Some(system @ ("pg_catalog" | "information_schema" | "flaredb")) => {
+            Some(system @ ("pg_catalog" | "pg_toast")) => {
+                let message = format!("permission denied to create \"{system}.{}\"", name.name);
+                Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+                    .with_detail("System catalog modifications are currently disallowed."))
+            }
+            Some(system @ ("information_schema" | "flaredb")) => {
                 Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, format!("permission denied for schema {system}")))
             }
             Some(schema) if self.has_schema(schema) => Ok(schema.to_owned()),
@@ -602,6 +612,7 @@ impl CatalogSnapshot {
         let has_key = |name: &str| {
             let mut tables = self.candidates(name).filter_map(|id| self.by_id(id));
             tables.any(|table| table.schema == schema && table.foreign_keys.iter().any(|key| key.name == name))
+                || self.partition_constraints_named(name).iter().any(|own| own.child.schema == schema)
         };
         let free = |name: &String| !self.has_relation(schema, name) && !has_key(name) && !taken.contains(name);
         let name = |number: usize| {

@@ -16,6 +16,7 @@ use crate::{
     name::{PG_CATALOG, quoted},
     oids,
     sequence::Owner,
+    toast::ToastTable,
     types::{Datum, NO_TYPE_MOD, PgType, values},
 };
 
@@ -98,8 +99,22 @@ const FUNCTIONS: &[(&str, Body)] = &[
         let address = Address { class, oid, column };
         match names.0.entity(address) {
             Some(_) => Ok(Datum::text(names.0.described(address))),
+            None if let Some(text) = super::internal_objects::description(&names.0, address) => Ok(Datum::text(text)),
             None => names.inquire(DESCRIBE_OBJECT, &a[1], a),
         }
+    }),
+    ("pg_filenode_relation", |names, a| {
+        let is_default = matches!(number(&a[0]), Some(0 | oids::TABLESPACE));
+        let found =
+            names.class_column(("relfilenode", &a[1]), "oid")?.filter(|_| is_default && number(&a[1]) != Some(0));
+        let is_temporary = |oid: &u32| {
+            names
+                .0
+                .securable(*oid)
+                .and_then(|own| own.schema)
+                .is_some_and(|schema| schema.starts_with(crate::descriptor::TEMPORARY))
+        };
+        Ok(found.filter(|oid| !is_temporary(oid)).map_or(Datum::Null, Datum::Oid))
     }),
     ("pg_function_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("pg_get_constraintdef", FunctionCatalog::constraint),
@@ -135,7 +150,12 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_get_statisticsobjdef", |names, a| names.inquire(pg::STATISTICS_DEFINITION, &a[0], a)),
     ("pg_get_statisticsobjdef_columns", |names, a| names.inquire(pg::STATISTICS_COLUMNS, &a[0], a)),
     ("pg_get_statisticsobjdef_expressions", |names, a| names.inquire(pg::STATISTICS_EXPRESSIONS, &a[0], a)),
-    ("pg_get_triggerdef", |names, a| shown(&names.0, DefinitionFunction::Trigger, a)),
+    ("pg_get_triggerdef", |names, a| {
+        match number(&a[0]).and_then(|oid| super::internal_triggers::with_oid(&names.0, oid)) {
+            Some(trigger) => Ok(Datum::text(trigger.definition(&names.0, is_true(a.get(1))))),
+            None => shown(&names.0, DefinitionFunction::Trigger, a),
+        }
+    }),
     ("pg_get_userbyid", |names, a| {
         let oid = number(&a[0]).unwrap_or(0);
         Ok(Datum::text(
@@ -160,7 +180,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
     }),
     ("pg_opclass_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("pg_relation_filenode", |names, a| {
-        Ok(names.table_of(&a[0]).map_or_else(|| a[0].clone(), |table| Datum::Oid(oids::of(table.storage_id))))
+        Ok(names.class_column(("oid", &a[0]), "relfilenode")?.filter(|file| *file != 0).map_or(Datum::Null, Datum::Oid))
     }),
     ("pg_relation_is_publishable", |_, _| Ok(Datum::Bool(false))),
     ("pg_relation_is_updatable", |names, a| match names.table_of(&a[0]) {
@@ -339,6 +359,18 @@ impl FunctionCatalog {
         self.0.by_id(id_of(datum)?)
     }
 
+    /// Returns the TOAST table whose oid, or whose index's oid, is in `datum`.
+    fn toast_of(&self, datum: &Datum) -> Option<ToastTable<'_>> {
+        ToastTable::with_oid(&self.0, number(datum)?)
+    }
+
+    /// Returns the oid in the column `wanted` of the row of `pg_class` that has this oid in the column `known`.
+    fn class_column(&self, (known, oid): (&str, &Datum), wanted: &str) -> SqlResult<Option<u32>> {
+        let Some(classes) = super::table(&self.0, PG_CATALOG, "pg_class")? else { return Ok(None) };
+        let row = number(oid).and_then(|oid| classes.find(known, &Value::Oid(oid))?.pop());
+        Ok(row.zip(classes.place(wanted)).and_then(|(row, column)| classes.rows()[row][column].as_oid()))
+    }
+
     /// Returns the index of any kind whose oid is in `datum`.
     fn any_index(&self, datum: &Datum) -> Option<indexes::Index<'_>> {
         indexes::of(self.holder(datum)?).find(|index| Some(index.oid) == number(datum))
@@ -362,6 +394,9 @@ impl FunctionCatalog {
 
     /// Returns true if the relation's unqualified name resolves to it.
     fn is_visible(&self, datum: &Datum) -> bool {
+        if self.toast_of(datum).is_some() {
+            return false;
+        }
         let relation = self.holder(datum);
         let view = number(datum).and_then(pg::oids::object_of).and_then(|id| self.0.object(id));
         let index = relation.and_then(|table| oids::indexes(table).find(|(oid, _)| Some(*oid) == number(datum)));
@@ -544,6 +579,10 @@ impl FunctionCatalog {
     }
 
     fn foreign_key_definition(&self, datum: &Datum) -> Option<Datum> {
+        if let Some(own) = self.0.partition_constraint_with(number(datum)?) {
+            let key = self.0.key_within(own.key, own.partition).ok()?;
+            return Some(Datum::text(key.definition(own.child, own.partition, !self.finds(&own.partition.schema))));
+        }
         let id = id_of(datum)?;
         let found = |table: &Arc<TableDescriptor>| {
             Some((Arc::clone(table), table.foreign_keys.iter().find(|key| key.id == id)?.clone()))
@@ -562,6 +601,13 @@ impl FunctionCatalog {
             ),
             (None, Some((table, index))) => {
                 (index.positions().map(|at| quoted(&table.columns[at].name)).collect(), index_definition(table, index))
+            }
+            (None, None) if let Some(toast) = self.toast_of(datum).filter(|own| Some(own.index()) == number(datum)) => {
+                let ([(_, table), (_, index)], schema) = (toast.relations(), toast.schema());
+                let columns =
+                    Vec::from_iter(super::pg_attribute::TOAST_COLUMNS[..2].iter().map(|own| own.0.to_owned()));
+                let keys = columns.join(", ");
+                (columns, format!("CREATE UNIQUE INDEX {index} ON {schema}.{table} USING btree ({keys})"))
             }
             (None, None) => match self.expression_index(datum, pretty) {
                 Some(on_expressions) => on_expressions,

@@ -54,6 +54,19 @@ impl Index<'_> {
         self.on_expressions.map_or("btree", |index| index.method())
     }
 
+    /// Returns the `part` under which the index's table keeps annotations about it.
+    pub fn part(&self) -> u32 {
+        pg::oids::id_of(self.oid).unwrap_or(crate::annotation::WHOLE)
+    }
+
+    /// Returns the `attname` of each column of this index of `table`: its name when the index was created.
+    pub fn attribute_names<'t>(&'t self, table: &'t TableDescriptor) -> Vec<&'t str> {
+        match table.annotation(AnnotationKind::IndexColumnNames, self.part()) {
+            Some(names) => names.split(crate::annotation::NAME_SEPARATOR).collect(),
+            None => self.columns.iter().map(|column| column.name.as_str()).collect(),
+        }
+    }
+
     /// Returns the names of the key columns.
     pub fn key_names(&self) -> impl Iterator<Item = &String> {
         self.columns.iter().filter(|column| column.key.is_some()).map(|column| &column.name)

@@ -12,6 +12,8 @@ mod cache;
 pub mod exclusions;
 pub mod functions;
 pub mod indexes;
+mod internal_objects;
+pub mod internal_triggers;
 pub mod opclasses;
 mod pg_attrdef;
 mod pg_attribute;

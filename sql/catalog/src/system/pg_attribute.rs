@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     CatalogSnapshot, ColumnDescriptor, Identity, TableDescriptor, descriptor::annotation::AnnotationKind,
-    error::SqlResult, name::PG_CATALOG, oids, types::PgType,
+    error::SqlResult, name::PG_CATALOG, oids, toast::ToastTable, types::PgType,
 };
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
@@ -24,16 +24,13 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             next = column.id + 1;
         }
         (next..table.next_column_id).for_each(|number| push_dropped(&mut rows, oids::of(table.id), number));
-        for index in indexes::of(table) {
-            for (number, column) in (1..).zip(&index.columns) {
-                push_attribute(
-                    &mut rows,
-                    index.oid,
-                    number,
-                    &ColumnDescriptor::new(number, &column.name, column.column_type),
-                );
-            }
-        }
+        push_all(&mut rows, oids::of(table.id), &SYSTEM_COLUMNS);
+        indexes::of(table).for_each(|index| push_index(&mut rows, table, &index));
+        ToastTable::of(table).into_iter().for_each(|toast| push_toast(&mut rows, toast));
+    }
+    for sequence in snapshot.sequences() {
+        push_all(&mut rows, oids::of(sequence.id), &OF_SEQUENCE);
+        push_all(&mut rows, oids::of(sequence.id), &SYSTEM_COLUMNS);
     }
     for view in user_objects::views(snapshot)? {
         let relation = oids::view(view.object.id);
@@ -58,6 +55,13 @@ fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &Table
     if let Some(options) = table.annotation(AnnotationKind::ColumnParameters, column.id) {
         rows.amend(&[("attoptions", text(format!("{{{options}}}")))]);
     }
+    if let Some(value) = table.annotation(AnnotationKind::MissingValue, column.id).filter(|_| column.missing.is_some())
+    {
+        rows.amend(&[("atthasmissing", truth(true))]);
+        if let (Some(at), Some(row)) = (rows.place("attmissingval"), rows.rows_mut().last_mut()) {
+            row[at] = super::privileges::array(std::iter::once(value.to_owned()));
+        }
+    }
     for (topic, name) in [
         (AnnotationKind::Statistics, "attstattarget"),
         (AnnotationKind::Storage, "attstorage"),
@@ -66,6 +70,53 @@ fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &Table
     ] {
         table.annotation(topic, column.id).into_iter().for_each(|said| rows.amend(&[(name, text(said))]));
     }
+}
+
+fn push_index(rows: &mut SystemTable, table: &TableDescriptor, index: &indexes::Index<'_>) {
+    for ((number, column), name) in (1u32..).zip(&index.columns).zip(index.attribute_names(table)) {
+        push_attribute(rows, index.oid, number, &ColumnDescriptor::new(number, name, column.column_type));
+    }
+}
+
+/// The names and types of a TOAST table's columns. Its index has the first two.
+pub(super) const TOAST_COLUMNS: [(&str, u32); 3] =
+    [("chunk_id", pg::oid::OID), ("chunk_seq", pg::oid::INT4), ("chunk_data", pg::oid::BYTEA)];
+
+/// The rows of the system columns, which every table and sequence has.
+static SYSTEM_COLUMNS: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
+    use pg::oid::{CID, OID, TID, XID};
+    let columns = [("ctid", TID), ("xmin", XID), ("cmin", CID), ("xmax", XID), ("cmax", CID), ("tableoid", OID)];
+    models(&columns, -1, &[("attnotnull", truth(true)), ("attstattarget", int4(0))])
+});
+
+static OF_SEQUENCE: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
+    let columns = [("last_value", pg::oid::INT8), ("log_cnt", pg::oid::INT8), ("is_called", pg::oid::BOOL)];
+    models(&columns, 1, &[("attnotnull", truth(true))])
+});
+
+static OF_TOAST: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| models(&TOAST_COLUMNS, 1, &[("attstorage", text("p"))]));
+
+/// Returns the rows of columns that many relations have, without `attrelid`. `step` is the first `attnum`, and the
+/// difference to the next. Each row gets the values in `common`.
+fn models(columns: &[(&str, u32)], step: i16, common: &[(&str, crate::types::Datum)]) -> Vec<Vec<Value>> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_attribute");
+    for (number, (name, type_oid)) in (1i16..).zip(columns) {
+        let column_type = PgType::from_oid(*type_oid).unwrap_or(PgType::Unknown).plain();
+        push_attribute(&mut rows, 0, 0, &ColumnDescriptor::new(0, *name, column_type));
+        rows.amend(&[("attnum", int2(number * step))]);
+        rows.amend(common);
+    }
+    rows.into_rows()
+}
+
+fn push_all(rows: &mut SystemTable, relation: u32, models: &[Vec<Value>]) {
+    models.iter().for_each(|model| rows.push_like(model, &[("attrelid", oid(relation))]));
+}
+
+fn push_toast(rows: &mut SystemTable, toast: ToastTable<'_>) {
+    push_all(rows, toast.oid, &OF_TOAST);
+    push_all(rows, toast.oid, &SYSTEM_COLUMNS);
+    push_all(rows, toast.index(), &OF_TOAST[..2]);
 }
 
 fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &ColumnDescriptor) {
@@ -144,6 +195,10 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
             let column = ColumnDescriptor::new(number, (*name).to_owned(), column_type);
             push_attribute(&mut rows, relation.oid, number, &column);
         }
+        if !relation.is_view {
+            push_all(&mut rows, relation.oid, &SYSTEM_COLUMNS);
+        }
     }
+    ToastTable::of_system_tables().for_each(|toast| push_toast(&mut rows, toast));
     rows.into_rows()
 });

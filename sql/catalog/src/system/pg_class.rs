@@ -20,6 +20,7 @@ use crate::{
     error::SqlResult,
     name::PG_CATALOG,
     oids,
+    toast::ToastTable,
     types::Datum,
 };
 
@@ -157,6 +158,9 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
             },
         );
         rows.amend(&[("reltype", oid(pg_type::row_type(relation)))]);
+        if let Some(toast) = ToastTable::of_system_tables().find(|toast| toast.owner == relation.oid) {
+            push_toast(&mut rows, toast, None, None);
+        }
     }
     rows.into_rows()
 });
@@ -201,6 +205,9 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
         ("relreplident", text(identity)),
         ("relfilenode", oid(if partitioned { 0 } else { oids::of(table.storage_id) })),
     ]);
+    if let Some(toast) = ToastTable::of(table) {
+        push_toast(rows, toast, persistence, table.annotation(AnnotationKind::ToastParameters, WHOLE));
+    }
     let members = partition_members(snapshot, table);
     for index in indexes::of(table) {
         let with = index.on_expressions.filter(|on_expressions| on_expressions.definition.contains(" WITH ("));
@@ -212,5 +219,32 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
         let relation = Relation { oid, name, namespace, kind, method, columns, family, ..Relation::default() };
         push_relation(rows, &Relation { persistence, options, ..relation });
         rows.amend(&[("relispartition", truth(members.iter().any(|member| member.own.oid == oid)))]);
+    }
+}
+
+/// The rows of a TOAST table and of its index, without their oids and names.
+static TOAST: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_class");
+    for (kind, method, columns) in [("t", oids::HEAP, 3), ("i", oids::BTREE, 2)] {
+        push_relation(&mut rows, &Relation { kind, method, columns, has_index: kind == "t", ..Relation::default() });
+    }
+    rows.into_rows()
+});
+
+/// Links the table of the last row to its TOAST table, and adds the rows of that and of its index.
+fn push_toast(rows: &mut SystemTable, toast: ToastTable<'_>, persistence: Option<&str>, options: Option<&str>) {
+    rows.amend(&[("reltoastrelid", oid(toast.oid))]);
+    for (model, (own, name)) in TOAST.iter().zip(toast.relations()) {
+        let namespace = oid(toast.namespace());
+        rows.push_like(
+            model,
+            &[("oid", oid(own)), ("relname", text(name)), ("relnamespace", namespace), ("relfilenode", oid(own))],
+        );
+        if let Some(persistence) = persistence {
+            rows.amend(&[("relpersistence", text(persistence))]);
+        }
+        if let Some(options) = options.filter(|_| own == toast.oid) {
+            rows.amend(&[("reloptions", text(format!("{{{options}}}")))]);
+        }
     }
 }

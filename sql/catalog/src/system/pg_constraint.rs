@@ -7,7 +7,7 @@ use super::{
     user_objects,
 };
 use crate::{
-    CatalogSnapshot, ForeignKeyDescriptor, TableDescriptor,
+    CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
     dependency::partition_members,
     descriptor::{annotation::AnnotationKind, foreign_key::Deferral},
     error::SqlResult,
@@ -71,21 +71,27 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     }
     for table in snapshot.tables() {
         for key in &table.foreign_keys {
-            push_foreign_key(&mut rows, snapshot, table, key);
+            let Some(parent) = snapshot.by_id(key.parent) else { continue };
+            let above = snapshot.inherited_key(table, key).map(|(_, above)| above.id);
+            push_foreign_key(&mut rows, snapshot, (table, parent), key, above);
+        }
+        for own in snapshot.partition_constraints(table) {
+            let key = ForeignKeyDescriptor { id: own.id, ..snapshot.constraint_within(own.key, table)? };
+            push_foreign_key(&mut rows, snapshot, (own.child, table), &key, Some(own.parent_id));
         }
     }
     rows.extend(user_objects::of_types(snapshot, &rows, "pg_constraint")?);
     Ok(rows)
 }
 
+/// Adds the constraint of `table` that references `parent`. `above` is the id of the constraint that it derives from.
 fn push_foreign_key(
     rows: &mut SystemTable,
     snapshot: &CatalogSnapshot,
-    table: &TableDescriptor,
+    (table, parent): (&Table, &Table),
     key: &ForeignKeyDescriptor,
+    above: Option<u32>,
 ) {
-    let Some(parent) = snapshot.by_id(key.parent) else { return };
-    let above = snapshot.inherited_key(table, key);
     rows.push(&[
         ("oid", oid(oids::of(key.id))),
         ("conname", text(&key.name)),
@@ -97,7 +103,7 @@ fn push_foreign_key(
         ("conrelid", oid(oids::of(table.id))),
         ("contypid", oid(0)),
         ("conindid", oid(oids::index_of_key(parent, key))),
-        ("conparentid", oid(above.map_or(0, |(_, above)| oids::of(above.id)))),
+        ("conparentid", oid(above.map_or(0, oids::of))),
         ("confrelid", oid(oids::of(parent.id))),
         ("confupdtype", text(key.on_update.letter())),
         ("confdeltype", text(key.on_delete.letter())),

@@ -7,7 +7,8 @@ use crate::{Address, CatalogSnapshot, dependency, error::SqlResult, name::PG_CAT
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_depend");
-    for pg::Dependency { dependent, referenced, kind } in dependency::all(snapshot) {
+    let all = dependency::all(snapshot).into_iter().chain(super::internal_objects::dependencies(snapshot));
+    for pg::Dependency { dependent, referenced, kind } in all {
         let address = |own: Address| [Value::Oid(own.class), Value::Oid(own.oid), Value::Int4(own.column as i32)];
         let row = [dependent, referenced].into_iter().flat_map(address).chain([Value::Char(kind.code() as u8)]);
         rows.extend(vec![row.collect()]);

@@ -17,6 +17,7 @@ use crate::{
     error::SqlResult,
     name::PG_CATALOG,
     oids,
+    toast::ToastTable,
     types::Datum,
 };
 
@@ -25,7 +26,26 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     for table in snapshot.tables() {
         indexes::of(table).for_each(|index| push(&mut rows, snapshot, table, &index));
     }
+    push_toast_indexes(&mut rows, snapshot);
     Ok(rows)
+}
+
+fn push_toast_indexes(rows: &mut SystemTable, snapshot: &CatalogSnapshot) {
+    /// The oids of the operator classes `oid_ops` and `int4_ops`.
+    const CLASSES: [u32; 2] = [1981, 1978];
+    let mut model = SystemTable::of(PG_CATALOG, "pg_index");
+    model.push(&[("indnatts", int2(2)), ("indnkeyatts", int2(2))]);
+    for (name, numbers) in [("indkey", [1, 2]), ("indcollation", [0, 0]), ("indclass", CLASSES), ("indoption", [0, 0])]
+    {
+        model.amend(&[(name, vector(numbers.into_iter()))]);
+    }
+    let set = ["indisunique", "indisprimary", "indimmediate", "indisvalid", "indisready", "indislive"];
+    let unset = ["indnullsnotdistinct", "indisexclusion", "indisclustered", "indcheckxmin", "indisreplident"];
+    model.amend(&set.map(|name| (name, truth(true))));
+    model.amend(&unset.map(|name| (name, truth(false))));
+    for toast in ToastTable::all(snapshot) {
+        rows.push_like(&model.rows()[0], &[("indexrelid", oid(toast.index())), ("indrelid", oid(toast.oid))]);
+    }
 }
 
 /// Formats numbers as an `int2vector` or `oidvector`, that is, separated by spaces.

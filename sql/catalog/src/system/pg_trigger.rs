@@ -1,9 +1,14 @@
-//! `pg_trigger`: triggers, and their copies on partitions.
+//! `pg_trigger`: triggers, their copies on partitions, and the internal triggers of constraints.
 
 use pg::{ObjectKind, Value};
 
-use super::{builtin, table::SystemTable};
-use crate::{CatalogSnapshot, analyzer_catalog, error::SqlResult, name::PG_CATALOG};
+use super::{
+    builtin, internal_triggers,
+    table::{SystemTable, int2, oid, text, truth},
+};
+use crate::{
+    CatalogSnapshot, analyzer_catalog, descriptor::foreign_key::Deferral, error::SqlResult, name::PG_CATALOG, oids,
+};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_trigger");
@@ -21,5 +26,29 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             }
         }
     }
+    push_internal(&mut rows, snapshot);
     Ok(rows)
+}
+
+fn push_internal(rows: &mut SystemTable, snapshot: &CatalogSnapshot) {
+    for trigger in snapshot.tables().flat_map(|table| internal_triggers::of(snapshot, table)) {
+        rows.push(&[
+            ("oid", oid(trigger.oid)),
+            ("tgrelid", oid(oids::of(trigger.table.id))),
+            ("tgparentid", oid(trigger.parent)),
+            ("tgname", text(trigger.name())),
+            ("tgfoid", oid(trigger.function.0)),
+            ("tgtype", int2(trigger.events.0)),
+            ("tgenabled", text(if trigger.is_enabled() { "O" } else { "D" })),
+            ("tgisinternal", truth(true)),
+            ("tgconstrrelid", oid(trigger.other.map_or(0, |other| oids::of(other.id)))),
+            ("tgconstrindid", oid(trigger.index)),
+            ("tgconstraint", oid(trigger.constraint)),
+            ("tgdeferrable", truth(trigger.deferral != Deferral::Never)),
+            ("tginitdeferred", truth(trigger.deferral == Deferral::Deferred)),
+            ("tgnargs", int2(0)),
+            ("tgattr", text("")),
+            ("tgargs", text("")),
+        ]);
+    }
 }

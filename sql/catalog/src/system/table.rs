@@ -66,6 +66,12 @@ impl SystemTable {
         self.amend(said);
     }
 
+    /// Adds a copy of the row `model`, and sets the named columns of it.
+    pub fn push_like(&mut self, model: &[Value], said: &[(&str, Datum)]) {
+        self.rows.push(model.to_vec());
+        self.amend(said);
+    }
+
     /// Sets the named columns of the row that was added last.
     pub fn amend(&mut self, said: &[(&str, Datum)]) {
         self.indexes.take();

@@ -233,6 +233,7 @@ impl AnalyzerCatalog {
         match self.catalog.schema_by_name(schema) {
             _ if schema == "public" => Ok(PUBLIC),
             _ if schema == "pg_catalog" => Ok(crate::oids::PG_CATALOG),
+            _ if schema == "pg_toast" => Ok(rupg_catalog::PG_TOAST_NAMESPACE),
             Some(known) => Ok(known.oid),
             None => self.catalog_mut().create_schema(schema, OWNER),
         }
@@ -247,11 +248,15 @@ impl AnalyzerCatalog {
     /// exists.
     pub fn add_name(&mut self, oid: u32, schema: &str, name: &str) -> Result<()> {
         let namespace = self.namespace(schema)?;
-        if self.catalog.relation_by_name(namespace, name).is_some() || self.catalog.relation(oid).is_some() {
+        if self.catalog.relation(oid).is_some() {
             return Ok(());
         }
         // Any kind of relation would do for resolving the name. A sequence is simplest, because it has no row type.
-        self.create_sequence(oid, (namespace, name), Vec::new())
+        // Searching for the name first would double the time, because each search is linear.
+        match self.create_sequence(oid, (namespace, name), Vec::new()) {
+            Err(error) if error.state() == rupg_common::SqlState::DUPLICATE_TABLE => Ok(()),
+            created => created,
+        }
     }
 
     /// Adds a sequence with dummy options. FlareDB manages the real options and values.
@@ -268,9 +273,9 @@ impl AnalyzerCatalog {
         let new = NewRelation { namespace, name: name.to_owned(), owner: OWNER, columns };
         let (ty, data) = (oid::INT8, SequenceData::new(1));
         let info = SequenceInfo { ty, start: 1, increment: 1, max: 1, min: 1, cache: 1, cycle: false, file: oid, data };
-        catalog.create_sequence(new, info)?;
+        let created = catalog.create_sequence(new, info);
         catalog.set_next_oid(others);
-        Ok(())
+        created.map(drop)
     }
 
     /// Makes a sequence owned by a table's column, given by its 1-based position.

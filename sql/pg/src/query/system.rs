@@ -128,12 +128,18 @@ pub(crate) fn put_into_text(
         };
         before.iter().filter(|schema| !schema.starts_with("pg_temp_")).find(has_name).cloned()
     };
-    let mut queries = BTreeSet::new();
+    let (mut queries, mut names_toast) = (BTreeSet::new(), false);
     each_node(node, &mut |node| {
+        if let Node::RangeVar(own) = node {
+            names_toast |= own.schemaname.as_deref().is_some_and(|schema| schema.starts_with("pg_toast"));
+        }
         if let Node::CommonTableExpr(query) = node {
             queries.extend(query.ctename.as_deref().map(str::to_owned));
         }
     });
+    if names_toast {
+        return Err(crate::parse::parsed::not_yet("a statement on a TOAST table"));
+    }
     each_node(node, &mut query_for_function);
     let mut found = BTreeSet::new();
     each_node(node, &mut |node| match node {

@@ -209,6 +209,8 @@ pub async fn validate(
     table: &Table,
     (name, transaction): (&str, &DdlTransaction<'_>),
 ) -> SqlResult<()> {
+    let declared = super::partition_constraint::key_of(&pending.catalog, table, name).map(|key| key.name.clone());
+    let name = declared.as_deref().unwrap_or(name);
     let Some(key) = table.foreign_keys.iter().find(|key| key.name == name) else {
         if let Some(at) = table.checks.iter().position(|check| check.name == name) {
             if table.checks[at].not_valid {

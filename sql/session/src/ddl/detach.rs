@@ -38,7 +38,6 @@ pub async fn run(
     (table, partition): (&Table, &Table),
     mode: DetachMode,
 ) -> SqlResult<()> {
-    partition::check_partitioned(table)?;
     check_state(&pending.catalog, table, partition, mode)?;
     match mode {
         DetachMode::Immediate => partition::leave(pending, partition.id, Some(table.id))?,
@@ -150,6 +149,8 @@ async fn check_unreferenced(
             validate::first_orphan((place.gateway, place.transaction), catalog, (child, parent), key).await?
         {
             let (child, key) = catalog.declared_key(child, key);
+            let key =
+                &catalog::ForeignKeyDescriptor { name: catalog.constraint_within(key, partition)?.name, ..key.clone() };
             let message =
                 format!("removing partition \"{}\" violates foreign key constraint \"{}\"", partition.name, key.name);
             return Err(table::constraint::foreign::referenced(child, parent, key, &values).with_message(message));

@@ -22,9 +22,11 @@ fn invalid(message: String) -> SqlError {
 /// Sets and resets storage parameters of the table or of an index, among them those of [placement](catalog::placement).
 /// Fails with 22023 for an unknown parameter or an invalid value.
 pub fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]) -> SqlResult<()> {
-    let mut hints = Vec::new();
+    let (mut hints, mut of_toast) = (Vec::new(), Vec::new());
     for (name, value) in said {
-        if !(part == WHOLE && table.set_placement(name, value.as_deref())?) {
+        if let Some(name) = name.strip_prefix("toast.").filter(|_| part == WHOLE) {
+            of_toast.push((name.to_owned(), value.clone()));
+        } else if !(part == WHOLE && table.set_placement(name, value.as_deref())?) {
             hints.push((name.clone(), value.clone()));
         }
     }
@@ -34,6 +36,12 @@ pub fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "tables declared WITH OIDS are not supported"));
     }
     hints.retain(|(name, _)| name != "oids");
+    let known = Vec::from_iter(TABLE.iter().copied().filter(|(name, _)| storage_parameters::is_of_toast(name)));
+    storage_parameters::check(&of_toast, &known)?;
+    // As in PostgreSQL, a table without a TOAST table forgets these parameters.
+    if !of_toast.is_empty() && catalog::toast::ToastTable::of(table).is_some() {
+        update_list(table, (AnnotationKind::ToastParameters, WHOLE), &of_toast, TABLE)?;
+    }
     update_list(table, (AnnotationKind::Parameters, part), &hints, if part == WHOLE { TABLE } else { BTREE })
 }
 
@@ -65,6 +73,7 @@ pub fn set_compression(table: &mut TableDescriptor, at: usize, method: Option<St
 pub fn of_primary_key(table: &mut TableDescriptor, included: &[u32], hints: &[String]) {
     table.annotate_list(AnnotationKind::KeyIncluded, WHOLE, &Vec::from_iter(included.iter().map(u32::to_string)));
     table.annotate_list(AnnotationKind::KeyParameters, WHOLE, hints);
+    table.annotate(AnnotationKind::IndexColumnNames, WHOLE, None);
 }
 
 /// Splits an index's WITH clause into the number of hash shards (0 for none) and the other parameters. Fails with 22023
@@ -93,8 +102,7 @@ pub fn of_constraint(said: &[Parameter]) -> SqlResult<(u8, Vec<String>)> {
 /// Applies SET and RESET of storage parameters to a list of `name=value` strings.
 fn with_parameters(mut all: Vec<String>, said: &[Parameter], known: Definitions) -> SqlResult<Vec<String>> {
     storage_parameters::check(said, known)?;
-    // FlareDB has no TOAST tables, to which the parameters with that prefix would belong.
-    for (name, value) in said.iter().filter(|(name, _)| !name.starts_with("toast.")) {
+    for (name, value) in said {
         all.retain(|own| own.split('=').next() != Some(name));
         all.extend(value.as_ref().map(|value| format!("{name}={}", value.trim())));
     }

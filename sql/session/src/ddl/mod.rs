@@ -50,6 +50,7 @@ pub mod membership;
 pub mod object;
 pub mod owner;
 pub mod partition;
+pub mod partition_constraint;
 pub mod partition_index;
 pub mod placement;
 pub mod policy;
@@ -68,6 +69,7 @@ pub mod template;
 pub mod truncate;
 pub mod type_name;
 pub mod typed_table;
+mod upgrade;
 pub mod validate;
 
 use std::{collections::BTreeMap, sync::Arc};

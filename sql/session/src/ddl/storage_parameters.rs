@@ -24,7 +24,7 @@ pub type Definitions = &'static [(&'static str, Values)];
 
 const FILL_FACTOR: (&str, Values) = ("fillfactor", Integer(10, 100));
 
-/// The parameters of a table. With the prefix `toast.` they are validated and then dropped.
+/// The parameters of a table.
 pub const TABLE: Definitions = &[
     FILL_FACTOR,
     ("autovacuum_analyze_scale_factor", Real(0.0, 100.0)),
@@ -50,6 +50,11 @@ pub const TABLE: Definitions = &[
     ("vacuum_truncate", Boolean),
 ];
 
+/// Returns whether a parameter of [`TABLE`] is also one of its TOAST table, where it has the prefix `toast.`.
+pub fn is_of_toast(name: &str) -> bool {
+    name.contains("vacuum") && !name.starts_with("autovacuum_analyze")
+}
+
 /// The options of a column.
 pub const COLUMN: Definitions = &[("n_distinct", Real(-1.0, f64::MAX)), ("n_distinct_inherited", Real(-1.0, f64::MAX))];
 
@@ -74,17 +79,15 @@ fn invalid(message: String) -> SqlError {
 }
 
 /// Fails with 22023 for a parameter that is unknown, is set twice, or gets an invalid value. RESET accepts any name.
-pub fn check(parameters: &[Parameter], known: Definitions) -> SqlResult<()> {
-    for (at, (full_name, value)) in parameters.iter().enumerate() {
+pub fn check(parameters: &[Parameter], known: &[(&str, Values)]) -> SqlResult<()> {
+    for (at, (name, value)) in parameters.iter().enumerate() {
         let Some(value) = value else { continue };
-        let name = match full_name.split_once('.') {
-            Some(("toast", name)) => name,
-            Some((prefix, _)) => return Err(invalid(format!("unrecognized parameter namespace \"{prefix}\""))),
-            None => full_name.as_str(),
-        };
-        let found = known.iter().find(|(own, _)| *own == name);
+        if let Some((prefix, _)) = name.split_once('.') {
+            return Err(invalid(format!("unrecognized parameter namespace \"{prefix}\"")));
+        }
+        let found = known.iter().find(|(own, _)| *own == name.as_str());
         let (_, values) = found.ok_or_else(|| invalid(format!("unrecognized parameter \"{name}\"")))?;
-        if parameters[..at].iter().any(|(earlier, _)| earlier == full_name) {
+        if parameters[..at].iter().any(|(earlier, _)| earlier == name) {
             return Err(invalid(format!("parameter \"{name}\" specified more than once")));
         }
         values.check(name, value)?;

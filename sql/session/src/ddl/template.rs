@@ -104,13 +104,22 @@ impl Renumbering {
         let family = &mut table.family;
         self.renumber(family.referrers.iter_mut().chain(&mut family.parents).chain(&mut family.children));
         self.renumber(&mut family.detach_pending);
-        for topic in [AnnotationKind::Parameters, AnnotationKind::OperatorClasses, AnnotationKind::LocalCheck] {
+        for topic in [
+            AnnotationKind::Parameters,
+            AnnotationKind::OperatorClasses,
+            AnnotationKind::LocalCheck,
+            AnnotationKind::IndexColumnNames,
+        ] {
             for member in old.member_ids() {
                 table.annotate(topic, member, None);
                 table.annotate(topic, self.id(member), old.annotation(topic, member).map(str::to_owned));
             }
         }
         table.family.remove_annotations(AnnotationKind::CollatorVersion, |_| true);
+        table.family.remove_annotations(AnnotationKind::PartitionConstraint, |_| true);
+        for (key, id, name) in old.partition_constraints() {
+            table.annotate(AnnotationKind::PartitionConstraint, self.id(key), Some(format!("{},{name}", self.id(id))));
+        }
         for column in &old.columns {
             let collation = old.declared_collation(column).map(|oid| self.oid(oid).to_string());
             table.annotate(AnnotationKind::Collation, column.id, collation);

@@ -4,7 +4,6 @@ mod garbage;
 mod placement;
 mod seen_catalogs;
 pub(crate) mod split;
-mod upgrade;
 mod writers;
 
 use std::{

@@ -1,5 +1,5 @@
-//! Upgrades object definitions that older releases stored as plain SQL, by resolving the names in them. This runs when
-//! a gateway starts and after a restore.
+//! Upgrades the definitions that older releases stored: resolves the names in plain SQL, and adds the missing
+//! [partition constraints](partition_constraint). This runs when a gateway starts and after a restore.
 
 use catalog::{
     error::{SqlResult, SqlState},
@@ -9,11 +9,18 @@ use catalog::{
 use futures::future::BoxFuture;
 use kv::{CommitOptions, CommitTsFloor};
 
+use super::{PendingDdl, partition_constraint};
 use crate::gateway::Gateway;
 
 /// Maximum attempts to upgrade one database's stored definitions. An attempt fails if another gateway changes the
 /// catalog at the same time.
 const ATTEMPTS: usize = 20;
+
+/// A part of the upgrade, which has its own transaction.
+enum Step {
+    Names,
+    PartitionConstraints,
+}
 
 impl Gateway {
     /// Upgrades the stored definitions of all databases. Several gateways may do so at once.
@@ -23,8 +30,9 @@ impl Gateway {
     pub fn upgrade_definitions(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let known = self.known_catalog();
-            let databases =
-                Vec::from_iter(known.databases().map(|database| database.id).filter(|_| known.has_unbound()));
+            let has_unbound = known.has_unbound();
+            let is_old = |id: &u32| has_unbound || !partition_constraint::missing(&self.known_database(*id)).is_empty();
+            let databases = Vec::from_iter(known.databases().map(|database| database.id).filter(is_old));
             let mut result = Ok(());
             for database in databases {
                 for attempt in 1..=ATTEMPTS {
@@ -42,10 +50,22 @@ impl Gateway {
     }
 
     async fn upgrade_database(&self, database: u32) -> SqlResult<()> {
+        self.upgrade_step(database, Step::Names).await?;
+        self.upgrade_step(database, Step::PartitionConstraints).await
+    }
+
+    async fn upgrade_step(&self, database: u32, step: Step) -> SqlResult<()> {
         let txn = self.client().begin().await?;
         let catalog = store::catch_up(&txn, &self.known_catalog()).await?.of_database(database);
         let now_us = txn.start_ts().physical_ms() as i64 * 1000;
-        let changes = catalog.upgrade(&values::facts(&FormatSettings::default(), now_us));
+        let changes = match step {
+            Step::Names => catalog.upgrade(&values::facts(&FormatSettings::default(), now_us)),
+            Step::PartitionConstraints => {
+                let mut pending = PendingDdl::new(&catalog);
+                partition_constraint::update(self, &mut pending, partition_constraint::missing(&catalog)).await?;
+                pending.changes
+            }
+        };
         if changes.is_empty() {
             return Ok(());
         }

@@ -1,0 +1,144 @@
+//! The TOAST tables that the system tables show (PostgreSQL manual, 73.2). Pure logic, without I/O.
+//!
+//! Large values stay in their rows, so a TOAST table is always empty, and is derived from its table's columns. Dumps
+//! read the `toast.` storage parameters from it, and size queries join it.
+
+use crate::{
+    CatalogSnapshot, ColumnDescriptor, TableDescriptor,
+    descriptor::annotation::AnnotationKind,
+    oids,
+    types::{ColumnType, PgType},
+};
+
+/// The name of the schema of TOAST tables, and the prefix of those for temporary tables.
+pub const SCHEMA: &str = "pg_toast";
+
+/// The size in bytes above which PostgreSQL moves values out of a row (`TOAST_TUPLE_THRESHOLD`).
+const MAX_ROW_BYTES: usize = 2032;
+/// The size of PostgreSQL's row header without the bitmap of NULLs, in bytes.
+const ROW_HEADER_BYTES: usize = 23;
+/// The size of the length word before a value of variable length, in bytes.
+const LENGTH_BYTES: usize = 4;
+/// The greatest size of a character in UTF-8, in bytes.
+const CHARACTER_BYTES: usize = 4;
+
+/// The oids of PostgreSQL 15's system tables that have a TOAST table, each with the oid of that. Its index has the
+/// next oid.
+#[rustfmt::skip]
+const OF_SYSTEM_TABLES: [(u32, u32); 40] = [
+    (826, 4143), (1213, 4185), (1247, 4171), (1255, 2836), (1260, 4175), (1262, 4177), (1417, 4151), (1418, 4173),
+    (2328, 4149), (2396, 2846), (2600, 4159), (2604, 2830), (2606, 2832), (2609, 2834), (2612, 4157), (2615, 4163),
+    (2618, 2838), (2619, 2840), (2620, 2336), (2964, 2966), (3079, 4147), (3118, 4153), (3256, 4167), (3350, 4165),
+    (3381, 3439), (3394, 4155), (3429, 3430), (3456, 6175), (3466, 4145), (3592, 4060), (3596, 3598), (3600, 4169),
+    (6000, 4181), (6100, 4183), (6106, 6228), (6243, 6244), (13_391, 13_394), (13_396, 13_399), (13_401, 13_404),
+    (13_406, 13_409),
+];
+
+/// A TOAST table with its index.
+#[derive(Clone, Copy, Debug)]
+pub struct ToastTable<'a> {
+    /// The oid of the TOAST table (`reltoastrelid`).
+    pub oid: u32,
+    /// The oid of the table that it belongs to.
+    pub owner: u32,
+    /// The schema of that table, if it is temporary.
+    temporary_schema: Option<&'a str>,
+}
+
+impl<'a> ToastTable<'a> {
+    /// Returns the TOAST table of `table`, if PostgreSQL would create one for its columns.
+    pub fn of(table: &'a TableDescriptor) -> Option<Self> {
+        let temporary_schema = table.is_temporary().then_some(table.schema.as_str());
+        let toast = ToastTable { oid: pg::oids::oid_beside(table.id, 6), owner: oids::of(table.id), temporary_schema };
+        (table.family.partitioned_by.is_none() && may_have_long_rows(table)).then_some(toast)
+    }
+
+    /// Returns the TOAST tables of the system tables.
+    pub fn of_system_tables() -> impl Iterator<Item = Self> {
+        OF_SYSTEM_TABLES.into_iter().map(|(owner, oid)| ToastTable { oid, owner, temporary_schema: None })
+    }
+
+    /// Returns the TOAST tables of a database.
+    pub fn all(catalog: &'a CatalogSnapshot) -> impl Iterator<Item = Self> {
+        catalog.tables().filter_map(|table| Self::of(table)).chain(Self::of_system_tables())
+    }
+
+    /// Returns the TOAST table that has this oid, or whose index has it.
+    pub fn with_oid(catalog: &'a CatalogSnapshot, oid: u32) -> Option<Self> {
+        let is_it = |toast: &Self| oid == toast.oid || oid == toast.index();
+        match catalog.table_with(oid) {
+            Some(table) if oid < pg::oids::oid_beside(table.id, 6) => None,
+            Some(table) => Self::of(table).filter(is_it),
+            None => Self::of_system_tables().find(is_it),
+        }
+    }
+
+    /// Returns the oid of the index.
+    pub fn index(self) -> u32 {
+        self.oid + 1
+    }
+
+    /// Returns the oids and names of the table and of its index.
+    pub fn relations(self) -> [(u32, String); 2] {
+        [(self.oid, format!("pg_toast_{}", self.owner)), (self.index(), format!("pg_toast_{}_index", self.owner))]
+    }
+
+    /// Returns the name of the schema.
+    pub fn schema(self) -> String {
+        self.temporary_schema.map_or_else(|| SCHEMA.to_owned(), temporary_schema)
+    }
+
+    /// Returns the oid of the schema.
+    pub fn namespace(self) -> u32 {
+        self.temporary_schema.map_or(oids::TOAST_NAMESPACE, oids::temporary_toast)
+    }
+}
+
+/// Returns the name of the schema for the TOAST tables of a temporary schema's tables.
+pub fn temporary_schema(schema: &str) -> String {
+    schema.replacen("pg", SCHEMA, 1)
+}
+
+/// Returns the storage mode that columns of a type have by default (`typstorage`).
+pub fn default_storage(pg_type: PgType) -> char {
+    pg::types::row(pg_type.oid()).map_or('x', |row| char::from(row.storage))
+}
+
+/// Returns the storage mode of a column (`attstorage`).
+pub fn storage(table: &TableDescriptor, column: &ColumnDescriptor) -> char {
+    let declared = table.annotation(AnnotationKind::Storage, column.id).and_then(|mode| mode.chars().next());
+    declared.unwrap_or_else(|| default_storage(column.column_type.pg_type))
+}
+
+/// Returns whether a row may exceed [`MAX_ROW_BYTES`] in PostgreSQL's format, and has a value that may be moved out.
+fn may_have_long_rows(table: &TableDescriptor) -> bool {
+    let (mut bytes, mut is_bounded, mut is_movable) = (0usize, true, false);
+    for (_, column) in table.visible() {
+        let alignment = match pg::types::row(column.column_type.pg_type.oid()).map(|row| row.align) {
+            Some(b'c') => 1,
+            Some(b's') => 2,
+            Some(b'i') => 4,
+            _ => 8,
+        };
+        let fixed = usize::try_from(column.column_type.pg_type.row().len).ok();
+        let greatest = fixed.or_else(|| greatest_size(column.column_type));
+        bytes = bytes.next_multiple_of(alignment) + greatest.unwrap_or(0);
+        is_bounded &= greatest.is_some();
+        is_movable |= fixed.is_none() && storage(table, column) != 'p';
+    }
+    let header = ROW_HEADER_BYTES + (table.next_column_id.saturating_sub(1) as usize).div_ceil(8);
+    is_movable && (!is_bounded || header.next_multiple_of(8) + bytes.next_multiple_of(8) > MAX_ROW_BYTES)
+}
+
+/// Returns the greatest size in bytes of a value of variable length, if the type's modifier limits it.
+fn greatest_size(column_type: ColumnType) -> Option<usize> {
+    let modifier = usize::try_from(column_type.type_mod).ok()?;
+    let declared = modifier.saturating_sub(LENGTH_BYTES);
+    match column_type.pg_type {
+        PgType::Varchar | PgType::Bpchar => Some(declared * CHARACTER_BYTES + LENGTH_BYTES),
+        // Two bytes hold four decimal digits, and the decimal point may split one such group.
+        PgType::Numeric => Some(2 * LENGTH_BYTES + ((declared >> 16) + 6) / 4 * 2),
+        PgType::Other(pg::oid::BIT | pg::oid::VARBIT) => Some(2 * LENGTH_BYTES + modifier.div_ceil(8)),
+        _ => None,
+    }
+}
