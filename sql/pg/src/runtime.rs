@@ -336,6 +336,10 @@ impl rupg_func::Session for Runtime<'_> {
                 let temporary = schemas.iter().take_while(|schema| schema.starts_with("pg_temp_")).count();
                 schemas.insert(temporary, "pg_catalog".to_owned());
             }
+            // A leading temporary schema stands for the implicit search of it. So an explicit one is listed again.
+            if authority.begins_with_temporary() {
+                schemas.splice(0..0, schemas.first().cloned());
+            }
             schemas
         });
         of_session

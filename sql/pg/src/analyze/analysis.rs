@@ -31,10 +31,12 @@ fn said<'a>(
     names: Arc<AnalyzerCatalog>,
     path: &[String],
 ) -> Result<(Cow<'a, Node>, Arc<AnalyzerCatalog>)> {
+    let mut node = Cow::Borrowed(&parsed.node);
+    crate::compat::temporary_routines::bypass(&mut node, names.catalog(), path);
     if !parsed.text().to_ascii_lowercase().contains("pg_") {
-        return Ok((Cow::Borrowed(&parsed.node), names));
+        return Ok((node, names));
     }
-    let mut node = parsed.node.clone();
+    let mut node = node.into_owned();
     let names = system::put_into_text(&mut node, names, path)?;
     Ok((Cow::Owned(node), names))
 }

@@ -20,6 +20,8 @@ pub trait Authority: fmt::Debug + Send + Sync {
     /// Returns true if `pg_catalog` is explicitly the first schema of the search path. [`Authority::schemas`] does not
     /// show this, because it omits a leading `pg_catalog`.
     fn begins_with_builtins(&self) -> bool;
+    /// Returns true if `pg_temp` is explicitly the first schema of the search path, and so the current schema.
+    fn begins_with_temporary(&self) -> bool;
     /// The names of all roles.
     fn role_names(&self) -> RoleNames;
     /// Checks the privileges on a relation and its columns.

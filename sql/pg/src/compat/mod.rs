@@ -28,6 +28,7 @@ pub(crate) mod set_values;
 pub(crate) mod source;
 pub(crate) mod standard_domains;
 pub(crate) mod stored_locations;
+pub(crate) mod temporary_routines;
 #[cfg(test)]
 mod tests;
 pub(crate) mod text_casts;

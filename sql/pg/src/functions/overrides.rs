@@ -267,6 +267,7 @@ pub const SESSIONS: &[&str] = &[
     "pg_database_size",
     "pg_describe_object",
     "pg_export_snapshot",
+    "pg_filenode_relation",
     "pg_function_is_visible",
     "pg_get_constraintdef",
     "pg_get_expr",
@@ -608,23 +609,24 @@ fn lowered(operands: &[Value], cases: Cases) -> Result<Vec<Value>> {
     operands.iter().map(one).collect()
 }
 
-/// Returns the schemas of the search path, without the session's temporary schema if that comes first.
-fn said_schemas(call: &Call<'_>) -> Vec<String> {
-    call.session.schemas().into_iter().skip_while(|schema| schema.starts_with("pg_temp_")).collect()
+/// Returns the schemas that the search path names, without the implicit temporary schema at its start.
+fn explicit_schemas(session: &dyn rupg_func::Session) -> Vec<String> {
+    let mut schemas = session.schemas();
+    schemas.split_off(usize::from(schemas.first().is_some_and(|schema| schema.starts_with("pg_temp_"))))
 }
 
-/// Implements `current_schema`: returns the first schema of the search path that is not temporary, or NULL.
+/// Implements `current_schema`: returns the first schema that the search path names, or NULL.
 pub(crate) fn current_schema(session: &dyn rupg_func::Session) -> Value {
-    session.schemas().into_iter().find(|schema| !schema.starts_with("pg_temp_")).map_or(Value::Null, Value::Text)
+    explicit_schemas(session).into_iter().next().map_or(Value::Null, Value::Text)
 }
 
 fn current_schemas(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (mut schemas, said) = (call.session.schemas(), said_schemas(call));
-    let implicit = schemas.len() - said.len();
-    if arguments.first() != Some(&Value::Bool(true)) {
-        schemas = said;
-    } else if !schemas.iter().any(|schema| schema == "pg_catalog") {
-        schemas.insert(implicit, "pg_catalog".to_owned());
+    let mut schemas = explicit_schemas(call.session);
+    if arguments.first() == Some(&Value::Bool(true)) {
+        let temporary = call.session.schemas().into_iter().take(1).filter(|schema| schema.starts_with("pg_temp_"));
+        let implicit = temporary.chain(["pg_catalog".to_owned()]).filter(|schema| !schemas.contains(schema));
+        let implicit = Vec::from_iter(implicit);
+        schemas.splice(0..0, implicit);
     }
     Ok(Value::Array(Box::new(Array::one(schemas.into_iter().map(|schema| Some(Value::Text(schema))).collect()))))
 }

@@ -41,21 +41,24 @@ impl Session {
     /// Returns the session's effective search path and user. The temporary schema is included once the session has
     /// temporary objects, or if `creating` is set because the statement may create one.
     pub(super) fn searched(&self, catalog: &CatalogSnapshot, creating: bool) -> SearchPathAndRole {
-        let temporary = if creating || self.has_temporary { self.temporary_schema().into() } else { "".into() };
         let actor = self.settings.actor();
         let user = catalog.roles().name_of(actor.user);
         let (mut path, mut temporary_at, mut builtins_at) = (Vec::new(), 0, None);
+        let mut begins_with_temporary = false;
         for name in self.settings.path().iter().map(|name| if name == "$user" { &user } else { name }) {
             let is_usable = |schema| catalog.held(actor.user, &schema).privileges & acl::USAGE != 0;
             if name == "pg_temp" {
                 temporary_at = path.len();
+                begins_with_temporary |= path.is_empty() && builtins_at.is_none();
             } else if name == PG_CATALOG {
                 builtins_at.get_or_insert(path.len());
             } else if catalog.has_schema(name) && catalog.securable_schema(name).is_ok_and(is_usable) {
                 path.push(name.clone());
             }
         }
-        let begins_with_builtins = builtins_at == Some(0);
+        let begins_with_builtins = builtins_at == Some(0) && !begins_with_temporary;
+        let has_temporary = creating || self.has_temporary || begins_with_temporary;
+        let temporary = if has_temporary { self.temporary_schema().into() } else { "".into() };
         let (database, builtins_at) = (self.backend.database.id, builtins_at.unwrap_or(0));
         let snapshot_partitions = self.older_catalog(catalog).map_or_else(Vec::new, |older| {
             let pending = catalog.tables().filter_map(|table| table.family.detach_pending);
@@ -68,6 +71,7 @@ impl Session {
             temporary_at,
             builtins_at,
             begins_with_builtins,
+            begins_with_temporary,
             actor,
             snapshot_partitions,
         }

@@ -3,8 +3,13 @@
 use std::sync::Arc;
 
 use catalog::{
-    Address, Table, descriptor::TEMPORARY, error::SqlResult, name::RelationName, relationships::OnCommit,
-    role::POSTGRES_OID, system::oids,
+    Address, Table,
+    descriptor::TEMPORARY,
+    error::{SqlError, SqlResult, SqlState},
+    name::RelationName,
+    relationships::OnCommit,
+    role::POSTGRES_OID,
+    system::oids,
 };
 use pg::ddl::{Ddl, TableTarget, Truncate};
 use proto::wire::StoreState;
@@ -37,7 +42,18 @@ impl Session {
             self.change_schema(SchemaStatement::Drop(&request), false).await?;
             self.notices.truncate(notices);
         }
-        let left = emptied.iter().filter(|table| self.snapshot().by_id(table.id).is_some());
+        let now = self.snapshot();
+        let left = emptied.iter().filter_map(|table| now.by_id(table.id));
+        for table in left.clone() {
+            let mut children = table.family.referrers.iter().filter_map(|id| now.by_id(*id));
+            if let Some(child) = children.find(|child| child.family.on_commit != OnCommit::DeleteRows) {
+                let (child, parent, message) =
+                    (&child.name, &table.name, "unsupported ON COMMIT and foreign key combination");
+                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_detail(format!(
+                    "Table \"{child}\" references \"{parent}\", but they do not have the same ON COMMIT setting."
+                )));
+            }
+        }
         let tables = Vec::from_iter(
             left.map(|table| TableTarget { name: RelationName::qualified(&schema, &table.name), only: true }),
         );
