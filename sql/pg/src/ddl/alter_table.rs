@@ -179,6 +179,9 @@ impl AlterAction {
 
     /// Returns true if, without ONLY, the subcommand may also change the table's partitions and inheritance children.
     pub fn recurses(&self) -> bool {
+        if matches!(self, Self::Hint(Hint::Storage(..) | Hint::Statistics(..))) {
+            return true;
+        }
         let is_local = matches!(
             self,
             Self::Rename(_)
@@ -290,7 +293,7 @@ fn action(command: &AlterTableCmd, table: &str, tokens: Range<usize>, source: &S
     let (if_exists, cascade) = (command.missing_ok, command.behavior == DropBehavior::DROP_CASCADE);
     Ok(match (command.subtype, &command.def) {
         (T::AT_AddColumn, Some(Node::ColumnDef(column))) => {
-            let (column, constraints) = ColumnDefinition::read(column, table, source)?;
+            let (column, constraints) = ColumnDefinition::read(column, (table, false), source)?;
             A::AddColumn { column, constraints, if_not_exists: command.missing_ok }
         }
         (T::AT_DropColumn, _) => A::DropColumn { name, if_exists, cascade },
@@ -300,6 +303,10 @@ fn action(command: &AlterTableCmd, table: &str, tokens: Range<usize>, source: &S
         (T::AT_DropConstraint, _) => A::DropConstraint { name, if_exists, cascade },
         (T::AT_ValidateConstraint, _) => A::ValidateConstraint(name),
         (T::AT_AlterConstraint, Some(Node::ATAlterConstraint(alter))) => {
+            if alter.alterInheritability && alter.noinherit {
+                let message = "FOREIGN KEY constraints cannot be marked NO INHERIT";
+                return Err(Error::new(rupg_common::SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
             if alter.alterEnforceability || alter.alterInheritability {
                 return Err(not_yet("ALTER CONSTRAINT with ENFORCED or INHERIT"));
             }

@@ -66,7 +66,12 @@ impl IdentityClause {
 
 impl ColumnDefinition {
     /// Reads a column of `table`, and its constraints. Fails with 42601 for clauses that contradict each other.
-    pub(super) fn read(node: &ColumnDef, table: &str, source: &Source<'_>) -> Result<(Self, Vec<Constraint>)> {
+    /// `is_typed` is true in CREATE TABLE … OF.
+    pub(super) fn read(
+        node: &ColumnDef,
+        (table, is_typed): (&str, bool),
+        source: &Source<'_>,
+    ) -> Result<(Self, Vec<Constraint>)> {
         let (mut column, mut constraints) = (Self::read_head(node, source)?, Vec::new());
         let mut not_null = column.value.as_ref().map(|_| true);
         let clauses = with_attributes(node)?;
@@ -74,7 +79,9 @@ impl ColumnDefinition {
             let (at, name) = (source.at(clause.location), &column.name);
             let conflict = |what: &str| {
                 let message = format!("{what} for column \"{name}\" of table \"{table}\"");
-                Err(error_at(SqlState::SYNTAX_ERROR, message, clause.location))
+                // The default and the NOT NULL of a serial column are not in the text.
+                let is_serial = column.value == Some(ColumnValue::Serial);
+                Err(error_at(SqlState::SYNTAX_ERROR, message, if is_serial { -1 } else { clause.location }))
             };
             let (value, wants_not_null) = match clause.contype {
                 ConstrType::CONSTR_NULL => (None, Some(false)),
@@ -90,7 +97,8 @@ impl ColumnDefinition {
                 }
                 ConstrType::CONSTR_IDENTITY | ConstrType::CONSTR_GENERATED if column.type_name.is_none() => {
                     let kind = if clause.contype == ConstrType::CONSTR_IDENTITY { "identity" } else { "generated" };
-                    let message = format!("{kind} columns are not supported on partitions");
+                    let tables = if is_typed { "typed tables" } else { "partitions" };
+                    let message = format!("{kind} columns are not supported on {tables}");
                     return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
                 }
                 ConstrType::CONSTR_IDENTITY => {

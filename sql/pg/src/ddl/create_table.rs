@@ -112,6 +112,7 @@ impl CreateTable {
         storage::check_tablespace(node.tablespacename.as_deref())?;
         storage::check_access_method(node.accessMethod.as_deref())?;
         let mut create = Self::empty(node.relation.as_deref(), &node.options, node.oncommit, source)?;
+        check_persistence(required(node.relation.as_deref())?)?;
         create.if_not_exists = node.if_not_exists;
         create.of_type = node.ofTypename.as_deref().map(|of| source.name(&of.names)).transpose()?;
         create.bound = node.partbound.as_deref().map(|bound| partition_bound(bound, source));
@@ -122,7 +123,8 @@ impl CreateTable {
         for element in node.tableElts.iter().chain(&node.inhRelations).flatten() {
             match element {
                 Node::ColumnDef(column) => {
-                    let (column, constraints) = ColumnDefinition::read(column, &create.name.name, source)?;
+                    let (column, constraints) =
+                        ColumnDefinition::read(column, (&create.name.name, create.of_type.is_some()), source)?;
                     create.columns.push(column);
                     create.constraints.extend(constraints);
                 }
@@ -138,6 +140,17 @@ impl CreateTable {
         }
         Ok(create)
     }
+}
+
+/// Fails with 42P16 if TEMPORARY or UNLOGGED contradicts the schema of a new table.
+fn check_persistence(table: &RangeVar) -> Result<()> {
+    let is_temporary = table.schemaname.as_deref().map(|schema| schema == "pg_temp" || schema.starts_with("pg_temp_"));
+    let message = match (table.relpersistence, is_temporary) {
+        (b't', Some(false)) => "cannot create temporary relation in non-temporary schema",
+        (b'u', Some(true)) => "only temporary relations may be created in temporary schemas",
+        _ => return Ok(()),
+    };
+    Err(error_at(SqlState::INVALID_TABLE_DEFINITION, message, table.location))
 }
 
 /// Returns the source text of a partition bound: `FOR VALUES …` or `DEFAULT`.

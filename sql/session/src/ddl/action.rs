@@ -113,12 +113,7 @@ pub(super) fn set_deferral(pending: &mut PendingDdl, table: &Table, name: &str, 
     };
     let key = match table.foreign_keys.iter().find(|key| key.name == name) {
         Some(key) if pending.catalog.inherited_key(table, key).is_none() => key,
-        Some(_) => {
-            return refused(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "is derived from a constraint of its partitioned table",
-            );
-        }
+        Some(key) => return Err(foreign_key::not_alterable((table, name), pending.catalog.declared_key(table, key))),
         None if table.has_constraint(name) => {
             return refused(SqlState::WRONG_OBJECT_TYPE, "is not a foreign key constraint");
         }

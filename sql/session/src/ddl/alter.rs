@@ -20,7 +20,7 @@ use catalog::{
     name::{RelationName, quoted},
     protection::Protection,
     store,
-    types::{ColumnType, PgType},
+    types::{ColumnType, Datum, FormatSettings, PgType},
 };
 use pg::{
     ObjectKind,
@@ -95,20 +95,14 @@ impl AlterScope<'_> {
             }
             A::AttachIndex(_) => return Err(SqlError::internal("an index is attached to a table")),
             A::Detach { partition, mode } => {
+                super::partition::check_partitioned(table)?;
                 Box::pin(super::detach::run(place, pending, (table, catalog.relation(partition)?), *mode)).await?
             }
             A::Inherit(parent) => partition::inherit(place, pending, table, catalog.relation(parent)?).await?,
             A::NoInherit(parent) => partition::disinherit(pending, table, catalog.relation(parent)?)?,
             A::OfType(of) => super::typed_table::set_type(pending, table, of.as_ref())?,
             A::SwitchTriggers(which, verb) => action::switch_triggers(pending, table, (which, verb), only)?,
-            A::Hint(said) => {
-                let mut new = foreign_key::next(table);
-                hint::alter(&mut new, &table.name, said)?;
-                pending.put(Arc::new(new));
-                if matches!(said, pg::ddl::Hint::Unlogged(_)) {
-                    super::sequence::follow_persistence(pending, table.id)?;
-                }
-            }
+            A::Hint(said) => set_hint(pending, table, said)?,
         }
         if matches!(
             operation,
@@ -199,9 +193,7 @@ impl AlterScope<'_> {
                     Some(Source::Computed(Arc::new(default)))
                 } else {
                     let value = default.eval(&[], &self.transaction.evaluator)?;
-                    if !value.is_null() {
-                        new.columns[at].missing = Some(alone(&new.columns[at], &value));
-                    }
+                    set_missing(&mut new, at, &value);
                     None
                 }
             }
@@ -270,10 +262,7 @@ impl AlterScope<'_> {
         let at = table.place_of(name)?;
         let mut new = foreign_key::next(table);
         let column = &mut new.columns[at];
-        let of_default = matches!(operation, ColumnAction::DropDefault | ColumnAction::SetDefault(_));
-        if of_default {
-            check_has_default(table, column)?;
-        }
+        check_has_default(table, column, operation)?;
         match operation {
             ColumnAction::SetNotNull if !column.nullable => return Ok(None),
             ColumnAction::SetNotNull => {
@@ -317,6 +306,7 @@ impl AlterScope<'_> {
                 return action::drop_expression(pending, table, name, (*if_exists, self.only));
             }
             ColumnAction::AddIdentity(identity) => {
+                column::check_identity_type(column.column_type)?;
                 if column.nullable || column.identity.is_some() || column.default.is_some() {
                     return Err(not_for_identity(table, column));
                 }
@@ -341,10 +331,18 @@ impl AlterScope<'_> {
         super::row_type::check_unused(table, &pending.catalog)?;
         check_unused(&pending.catalog, table, at)?;
         let column = &table.columns[at];
+        if column.generated.is_some() && using.is_some() {
+            return Err(SqlError::new(
+                SqlState("42611"),
+                "cannot specify USING when altering type of generated column",
+            )
+            .with_detail(format!("Column \"{}\" is a generated column.", column.name)));
+        }
         if from == to && using.is_none() && collate.is_none() && table.declared_collation(column).is_none() {
             return Ok(());
         }
         if let Some(drawn) = column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id)).cloned() {
+            column::check_identity_type(to)?;
             let options = SequenceOptions { type_name: Some(type_name::of(to)), ..SequenceOptions::default() };
             super::sequence::set_options(self.gateway, pending, &drawn, &options).await?;
         }
@@ -361,6 +359,7 @@ impl AlterScope<'_> {
         if indexed {
             column::indexable(&new.columns[at])?;
         }
+        let converted = conversion(pending, (table, &mut new), at, using)?;
         super::expressions::follow_type(pending, &mut new, at)?;
         let named = |text: &String| table.read_by(text).contains(&at);
         let computed = is_computed_from(table, &new, at);
@@ -372,21 +371,6 @@ impl AlterScope<'_> {
             pending.put(Arc::new(new));
             return Ok(());
         }
-        let text = using.map_or_else(|| quoted(&table.columns[at].name), ToString::to_string);
-        let text = pending.bind(table, new.columns[at].assignment(), &text)?;
-        let saying = pending.catalog.saying(table, &text);
-        let converted = Expression::assigned(&text, &saying, &new.columns[at]).map_err(|error| match using {
-            None if error.sqlstate == SqlState::DATATYPE_MISMATCH => cannot_cast("column", &table.columns[at], to),
-            _ => error,
-        })?;
-        // A default that no built-in cast converts may still have a user-defined one.
-        if let Some(text) = &new.columns[at].default
-            && new.columns[at].sequence.is_none()
-            && crate::scalar::default::compile(text, &new.columns[at], &table.family.callable).is_err()
-        {
-            let rebound = super::default::bind(pending, &mut new, at);
-            rebound.map_err(|_| cannot_cast("default for column", &table.columns[at], to))?;
-        }
         compile_checks(&new)?;
         let mut sources: Vec<Source> = (0..table.columns.len()).map(Source::Column).collect();
         if using.is_some() || !is_binary_coercible(from, to) {
@@ -397,6 +381,54 @@ impl AlterScope<'_> {
         let change = Rewrite { new, sources, checks };
         rewrite(self.gateway, pending, table, change, self.transaction).await
     }
+}
+
+/// Sets the value that the column at position `at` has in the rows that are already stored.
+fn set_missing(table: &mut TableDescriptor, at: usize, value: &Datum) {
+    if value.is_null() {
+        return;
+    }
+    let mut text = String::new();
+    catalog::types::text::format(value, table.columns[at].column_type, &FormatSettings::default(), &mut text);
+    table.annotate(AnnotationKind::MissingValue, table.columns[at].id, Some(text));
+    table.columns[at].missing = Some(alone(&table.columns[at], value));
+}
+
+fn set_hint(pending: &mut PendingDdl, table: &Table, said: &pg::ddl::Hint) -> SqlResult<()> {
+    let mut new = foreign_key::next(table);
+    hint::alter(&mut new, &table.name, said)?;
+    pending.put(Arc::new(new));
+    let pg::ddl::Hint::Unlogged(unlogged) = said else { return Ok(()) };
+    foreign_key::check_logging(&pending.catalog, table, *unlogged)?;
+    super::sequence::follow_persistence(pending, table.id)
+}
+
+/// Compiles the expression that converts the column at position `at` to its type in `new`, and converts the column's
+/// default there. Fails with 42804 if there is no assignment cast for either.
+fn conversion(
+    pending: &PendingDdl,
+    (table, new): (&Table, &mut TableDescriptor),
+    at: usize,
+    using: Option<&str>,
+) -> SqlResult<Expression> {
+    let (column, to) = (&table.columns[at], new.columns[at].column_type);
+    let text = using.map_or_else(|| quoted(&column.name), ToString::to_string);
+    let text = pending.bind(table, new.columns[at].assignment(), &text)?;
+    let saying = pending.catalog.saying(table, &text);
+    let converted = Expression::assigned(&text, &saying, &new.columns[at]).map_err(|error| match using {
+        _ if error.sqlstate != SqlState::DATATYPE_MISMATCH => error,
+        None => cannot_cast("column", column, to),
+        Some(_) => cannot_cast("result of USING clause for column", column, to)
+            .with_hint("You might need to add an explicit cast."),
+    })?;
+    // A default that no built-in cast converts may still have a user-defined one.
+    if let Some(text) = &new.columns[at].default
+        && new.columns[at].sequence.is_none()
+        && crate::scalar::default::compile(text, &new.columns[at], &table.family.callable).is_err()
+    {
+        default::bind(pending, new, at).map_err(|_| cannot_cast("default for column", column, to))?;
+    }
+    Ok(converted)
 }
 
 /// Returns true if a change of the column at position `at` calls for evaluating expressions over it again: those of
@@ -452,16 +484,22 @@ fn check_unused(catalog: &CatalogSnapshot, table: &Table, at: usize) -> SqlResul
 }
 
 /// Fails with 42601 for SET DEFAULT or DROP DEFAULT of an identity column or a generated column.
-fn check_has_default(table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<()> {
+fn check_has_default(table: &TableDescriptor, column: &ColumnDescriptor, action: &ColumnAction) -> SqlResult<()> {
     let name = &column.name;
-    match (column.identity, &column.generated) {
-        (Some(_), _) => {
-            Err(is_identity(table, name).with_hint("Use ALTER TABLE ... ALTER COLUMN ... DROP IDENTITY instead."))
-        }
+    let (error, instead) = match (column.identity, &column.generated) {
+        (Some(_), _) => (is_identity(table, name), "IDENTITY"),
         (_, Some(_)) => {
-            Err(SqlError::syntax(format!("column \"{name}\" of relation \"{}\" is a generated column", table.name)))
+            let message = format!("column \"{name}\" of relation \"{}\" is a generated column", table.name);
+            (SqlError::syntax(message), "EXPRESSION")
         }
-        (None, None) => Ok(()),
+        (None, None) => return Ok(()),
+    };
+    match action {
+        ColumnAction::SetDefault(_) => Err(error),
+        ColumnAction::DropDefault => {
+            Err(error.with_hint(format!("Use ALTER TABLE ... ALTER COLUMN ... DROP {instead} instead.")))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -540,6 +578,12 @@ fn rename_column(pending: &mut PendingDdl, table: &Table, old: &str, name: Strin
     column::check_name(&name)?;
     let mut new = foreign_key::next(table);
     super::materialized::rename_column(pending, table, [old, &name]);
+    for index in catalog::system::indexes::of(table) {
+        if index.columns.iter().any(|column| column.number == table.columns[at].id) {
+            let names = index.attribute_names(table).join(catalog::annotation::NAME_SEPARATOR);
+            new.annotate(AnnotationKind::IndexColumnNames, index.part(), Some(names));
+        }
+    }
     new.columns[at].name = name;
     pending.put(Arc::new(new));
     Ok(())

@@ -204,6 +204,11 @@ async fn run_passes(
     while let Some((pass, action)) = passes.iter_mut().find_map(|(pass, queue)| Some((*pass, queue.pop_front()?))) {
         let table = Arc::clone(pending.catalog.by_id(table.id).unwrap_or(table));
         super::detach::check_alterable(&pending.catalog, &table, &action)?;
+        check_target(&pending.catalog, &table, &action)?;
+        super::partition_constraint::check_alterable(&pending.catalog, &table, &action)?;
+        if altering.only && matches!(action, AlterAction::RenameColumn { .. }) {
+            inheritance::check_only(&pending.catalog, &table, &action)?;
+        }
         inheritance::check(&pending.catalog, &table, &action)?;
         super::typed_table::check_alterable(&pending.catalog, &table, &action)?;
         if let Some(notice) = skipped_column(&table, &action)? {
@@ -228,6 +233,26 @@ async fn run_passes(
     Ok(notices)
 }
 
+/// Fails with 0A000 for a subcommand that names a system column or an internal trigger.
+fn check_target(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) -> SqlResult<()> {
+    let (verb, name) = match action {
+        AlterAction::DropColumn { name, .. } => ("drop", name),
+        AlterAction::AlterColumn(name, _) => ("alter", name),
+        AlterAction::RenameColumn { old, .. } => ("rename", old),
+        AlterAction::SwitchTriggers(pg::ddl::TriggerSelection::Named(name), _)
+            if catalog::system::internal_triggers::of(catalog, table).iter().any(|own| own.name() == *name) =>
+        {
+            return Err(SqlError::unsupported("ENABLE or DISABLE of one internal trigger")
+                .with_hint("DISABLE TRIGGER ALL turns off all foreign keys of the table."));
+        }
+        _ => return Ok(()),
+    };
+    match super::column::is_system(name) {
+        true => Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot {verb} system column \"{name}\""))),
+        false => Ok(()),
+    }
+}
+
 /// If ADD COLUMN names an existing column, returns the notice for IF NOT EXISTS, or fails with 42701 without it.
 fn skipped_column(table: &Table, action: &AlterAction) -> SqlResult<Option<SqlError>> {
     let AlterAction::AddColumn { column, if_not_exists, .. } = action else { return Ok(None) };
@@ -247,6 +272,9 @@ async fn change_with_children(
     table: &Table,
     action: &AlterAction,
 ) -> SqlResult<Vec<SqlError>> {
+    if let Some(notice) = inheritance::merge_local(pending, table, action)? {
+        return Ok(vec![notice]);
+    }
     if altering.only {
         inheritance::check_only(&pending.catalog, table, action)?;
         inheritance::leave_to_children(pending, table, action);
@@ -258,12 +286,13 @@ async fn change_with_children(
     if !table.family.has_others_rows() || !action.recurses() {
         return Ok(notices);
     }
-    let below: Vec<u32> = pending.catalog.descendants(table.id).iter().skip(1).map(|heir| heir.id).collect();
-    for heir in below.into_iter().filter(|_| !altering.only) {
+    let members: Vec<u32> = pending.catalog.descendants(table.id).iter().map(|member| member.id).collect();
+    let below = if altering.only { Vec::new() } else { Vec::from_iter(members.iter().skip(1).copied()) };
+    for heir in below {
         let (now, heir) = (pending.catalog.by_id(table.id).cloned(), pending.catalog.by_id(heir).cloned());
         let (Some(now), Some(heir)) = (now, heir) else { continue };
         super::inherited_constraints::check_added(&pending.catalog, &heir, (table, &now))?;
-        notices.extend(inheritance::merge(pending, &before, action, &heir));
+        notices.extend(inheritance::merge(pending, (&*before, &members[..]), action, &heir));
         if let Some(action) = inheritance::followed(&pending.catalog, action, (table, &now), &heir)? {
             notices.extend(Box::pin(altering.change(pending, &heir, &action)).await?);
         }

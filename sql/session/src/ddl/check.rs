@@ -26,8 +26,12 @@ pub fn described(
     }
     let (catalog, expr) = (&pending.catalog, pending.bind(table, TextKind::Expression, &said.expr)?);
     let columns = columns_of(&expr);
-    if columns.iter().any(|name| table.position(name).is_none()) {
-        return Err(SqlError::unsupported("a system column or a whole row in a check constraint"));
+    if let Some(name) = columns.iter().find(|name| table.position(name).is_none() && *name != "tableoid") {
+        let message = format!("system column \"{name}\" reference in check constraint is invalid");
+        return Err(match super::column::is_system(name) {
+            true => SqlError::new(SqlState("42P10"), message),
+            false => SqlError::unsupported("a whole row in a check constraint"),
+        });
     }
     Expression::check(&expr, &catalog.saying(table, &expr))?;
     let name = match said.name {

@@ -19,11 +19,16 @@ pub enum DefaultSequence {
     Named(String),
 }
 
+/// Returns true for the name of a system column.
+pub fn is_system(name: &str) -> bool {
+    matches!(name, "tableoid" | "ctid" | "xmin" | "xmax" | "cmin" | "cmax")
+}
+
 /// Fails with 42939 or 42701 if `name` is reserved for the hidden row id or a system column.
 pub fn check_name(name: &str) -> SqlResult<()> {
     match name {
         ROW_ID_COLUMN => Err(SqlError::new(SqlState::RESERVED_NAME, format!("column name \"{name}\" is reserved"))),
-        "tableoid" | "ctid" | "xmin" | "xmax" | "cmin" | "cmax" => {
+        _ if is_system(name) => {
             let message = format!("column name \"{name}\" conflicts with a system column name");
             Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message))
         }
@@ -66,17 +71,24 @@ pub fn annotate(
     at: usize,
     definition: &ColumnDefinition,
 ) -> SqlResult<()> {
-    table.annotate(AnnotationKind::Storage, table.columns[at].id, definition.storage.clone());
+    let usual = catalog::toast::default_storage(table.columns[at].column_type.pg_type);
+    let storage = definition.storage.clone().filter(|mode| !mode.starts_with(usual));
+    table.annotate(AnnotationKind::Storage, table.columns[at].id, storage);
     super::hint::set_compression(table, at, definition.compression.clone())?;
     collation::set(catalog, table, at, definition.collation.as_ref())
 }
 
+/// Fails with 22023 unless an identity column may have this type.
+pub fn check_identity_type(column_type: ColumnType) -> SqlResult<()> {
+    if column_type.pg_type.is_integer() {
+        return Ok(());
+    }
+    Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "identity column type must be smallint, integer, or bigint"))
+}
+
 /// Makes a column an identity column. Fails with 22023 unless its type is an integer.
 pub fn set_identity(column: &mut ColumnDescriptor, identity: &IdentityClause) -> SqlResult<DefaultSequence> {
-    if !column.column_type.pg_type.is_integer() {
-        let message = "identity column type must be smallint, integer, or bigint";
-        return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
-    }
+    check_identity_type(column.column_type)?;
     column.identity = Some(if identity.always { Identity::Always } else { Identity::ByDefault });
     Ok(DefaultSequence::New(Box::new(identity.options.clone())))
 }

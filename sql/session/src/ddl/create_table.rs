@@ -53,12 +53,16 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
         Some(CommitAction::Drop) => OnCommit::Drop,
         Some(CommitAction::PreserveRows) | None => OnCommit::PreserveRows,
     };
-    super::hint::set_parameters(&mut design.table, WHOLE, &create.parameters)?;
+    if create.unlogged && design.table.is_temporary() {
+        let message = "only temporary relations may be created in temporary schemas";
+        return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
+    }
     design.table.annotate(AnnotationKind::Unlogged, WHOLE, create.unlogged.then(String::new));
     super::typed_table::annotate(&mut design.table, create.of_type.as_ref(), &pending.catalog)?;
     for (at, definition) in create.columns.iter().enumerate() {
         column::annotate(&pending.catalog, &mut design.table, at, definition)?;
     }
+    super::hint::set_parameters(&mut design.table, WHOLE, &create.parameters)?;
     let usual = format!("{}_pkey", design.table.name);
     if design.table.primary_key.as_ref() == Some(&usual) {
         // Pick a free name: `<table>_pkey` may be too long, or still belong to a table that was renamed.
@@ -71,6 +75,22 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
     foreign_key::link(pending, &table);
     pending.create(Arc::new(table));
     Ok(None)
+}
+
+/// Fails with 0A000 if a statement has given a temporary relation the name of a system relation. PostgreSQL would find
+/// the temporary one first.
+pub fn check_temporary_names(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResult<()> {
+    let views = pending.changes.put_objects.iter().filter(|object| object.kind == pg::ObjectKind::View);
+    let mut names = (pending.tables_since(before).map(|table| (&table.schema, &table.name)))
+        .chain(pending.changes.put_sequences.iter().map(|sequence| (&sequence.schema, &sequence.name)))
+        .chain(views.map(|view| (&view.schema, &view.name)));
+    let hides = |(schema, name): (&String, &String)| {
+        schema.starts_with(catalog::descriptor::TEMPORARY) && pg::relations::named("pg_catalog", name).is_some()
+    };
+    match names.any(hides) {
+        true => Err(SqlError::unsupported("a temporary relation with the name of a system relation")),
+        false => Ok(()),
+    }
 }
 
 /// Adds the foreign keys of a new table, numbering them after the highest id that the table and its parts use.

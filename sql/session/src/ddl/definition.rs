@@ -107,10 +107,11 @@ pub fn of_table(
     if like.indexes {
         all.constraints.extend(keys(table).map(Constraint::Key));
         all.indexes = indexes(table, new)?;
+        name_by_original_columns(catalog, table, new, &mut all);
     }
     if like.statistics && !new.schema.as_ref().is_some_and(|schema| schema.starts_with(catalog::descriptor::TEMPORARY))
     {
-        all.statistics = statistics(catalog, table, new)?;
+        all.statistics = statistics(catalog, table, new, like.comments)?;
     }
     if like.comments {
         let oid = oids::of(table.id);
@@ -125,6 +126,37 @@ pub fn of_table(
         }
     }
     Ok(all)
+}
+
+/// If an indexed column of `table` was renamed, names the copies of its indexes in `copies`. PostgreSQL derives their
+/// names from those that the columns had when the indexes were created.
+fn name_by_original_columns(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    new: &RelationName,
+    copies: &mut Definitions,
+) {
+    let is_renamed = |id: u32| table.annotation(AnnotationKind::IndexColumnNames, id).is_some();
+    let Some(schema) = new.schema.as_deref().filter(|_| table.member_ids().any(is_renamed)) else { return };
+    let mut taken = Vec::new();
+    let mut name = |id: u32, label: &str| {
+        let (index, mut parts) = (catalog::system::indexes::of(table).find(|index| index.part() == id)?, Vec::new());
+        index.attribute_names(table).into_iter().for_each(|column| super::index::push_name_part(&mut parts, column));
+        let name = catalog.free_name(schema, [&new.name, &parts.join("_")], label, &taken);
+        taken.push(name.clone());
+        Some(name)
+    };
+    let keys = copies.constraints.iter_mut().filter_map(|own| match own {
+        Constraint::Key(key) if !key.primary => Some(key),
+        _ => None,
+    });
+    for (copy, index) in keys.zip(table.indexes.iter().filter(|index| index.constraint && !index.primary)) {
+        copy.name = name(index.id, "key");
+    }
+    let plain = table.indexes.iter().filter(|index| !index.constraint).map(|index| index.id);
+    for (copy, id) in copies.indexes.iter_mut().zip(plain.chain(table.expression_indexes.iter().map(|own| own.id))) {
+        copy.name = name(id, if copy.exclusion.is_some() { "excl" } else { "idx" });
+    }
 }
 
 /// Returns the COMMENT statements for the checks and indexes that a LIKE clause has copied to the table `new`, which
@@ -155,8 +187,14 @@ pub fn part_comments(catalog: &CatalogSnapshot, like: &LikeClause, new: &Relatio
     Ok(subjects.into_iter().filter_map(statement).collect())
 }
 
-/// Returns the statements that copy the statistics objects of `table` to the table `new`.
-fn statistics(catalog: &CatalogSnapshot, table: &TableDescriptor, new: &RelationName) -> SqlResult<Vec<String>> {
+/// Returns the statements that copy the statistics objects of `table` to the table `new`, and with
+/// `has_comments` their comments.
+fn statistics(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    new: &RelationName,
+    has_comments: bool,
+) -> SqlResult<Vec<String>> {
     let all = || catalog.of_kind(pg::ObjectKind::Statistics);
     let neighbours = all().filter(|known| Some(&known.schema) == new.schema.as_ref());
     let mut taken = Vec::from_iter(neighbours.map(|known| known.name.clone()));
@@ -166,6 +204,12 @@ fn statistics(catalog: &CatalogSnapshot, table: &TableDescriptor, new: &Relation
         let (name, definition) = names.copy_of_statistics(object.id, &new.name, &taken)?;
         let own = RelationName { name: name.clone(), ..new.clone() };
         statements.push(format!("CREATE STATISTICS {own} {definition} FROM {new}"));
+        let comments = user_objects::descriptions(catalog, Some(oids::view(object.id)))?;
+        for comment in
+            comments.iter().filter(|own| has_comments && pg::oids::object_of(own.subject.oid) == Some(object.id))
+        {
+            statements.push(format!("COMMENT ON STATISTICS {own} IS '{}'", comment.text.replace('\'', "''")));
+        }
         taken.push(name);
     }
     Ok(statements)
@@ -204,7 +248,7 @@ pub fn column(
         |topic, is_included: bool| table.annotation(topic, column.id).filter(|_| is_included).map(str::to_owned);
     Ok(ColumnDefinition {
         collation: collation::of_column(catalog, table, column),
-        storage: annotation(AnnotationKind::Storage, like.storage),
+        storage: like.storage.then(|| catalog::toast::storage(table, column).to_string()),
         compression: annotation(AnnotationKind::Compression, like.compression),
         not_null: !column.nullable,
         value: value(catalog, column, like)?,

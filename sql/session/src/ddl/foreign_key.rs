@@ -7,8 +7,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
+    annotation::{AnnotationKind, WHOLE},
     descriptor::{MAX_KEY_COLUMNS, PRIMARY_INDEX},
     error::{SqlError, SqlResult, SqlState},
+    foreign_key::Action,
     types::PgType,
 };
 use pg::{CastContext, ddl::ForeignKeyClause};
@@ -66,12 +68,9 @@ pub fn described(
     for (own, other) in columns.iter().zip(&referenced) {
         check_types(&name, (child, *own), (parent, *other))?;
     }
-    if child.is_temporary() != parent.is_temporary() {
-        let kind = if child.is_temporary() { "temporary" } else { "permanent" };
-        return Err(SqlError::new(
-            SqlState::INVALID_TABLE_DEFINITION,
-            format!("constraints on {kind} tables may reference only {kind} tables"),
-        ));
+    check_persistence(child, parent)?;
+    if columns.iter().any(|at| child.columns[*at].generated.is_some()) {
+        check_not_assigned(said)?;
     }
     Ok(ForeignKeyDescriptor {
         id,
@@ -89,6 +88,61 @@ pub fn described(
     })
 }
 
+fn is_unlogged(table: &TableDescriptor) -> bool {
+    table.annotation(AnnotationKind::Unlogged, WHOLE).is_some()
+}
+
+/// Fails with 42P16 if the rows of `parent` may vanish before those of `child`, or only one table is temporary.
+fn check_persistence(child: &TableDescriptor, parent: &TableDescriptor) -> SqlResult<()> {
+    let (own, allowed, is_allowed) = match (child.is_temporary(), is_unlogged(child)) {
+        (true, _) => ("temporary", "temporary", parent.is_temporary()),
+        (_, true) => ("unlogged", "permanent or unlogged", !parent.is_temporary()),
+        _ => ("permanent", "permanent", !parent.is_temporary() && !is_unlogged(parent)),
+    };
+    let message = format!("constraints on {own} tables may reference only {allowed} tables");
+    if is_allowed { Ok(()) } else { Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)) }
+}
+
+/// Fails with 42P16 if SET UNLOGGED, or else SET LOGGED, would make a logged table reference an unlogged one, and for a
+/// temporary table.
+pub(super) fn check_logging(catalog: &CatalogSnapshot, table: &TableDescriptor, unlogged: bool) -> SqlResult<()> {
+    let (others, to, from) = match unlogged {
+        true => (table.family.referrers.clone(), "unlogged", "logged"),
+        false => (Vec::from_iter(table.foreign_keys.iter().map(|key| key.parent)), "logged", "unlogged"),
+    };
+    let mut others = others.into_iter().filter(|id| *id != table.id).filter_map(|id| catalog.by_id(id));
+    let name = &table.name;
+    let message = match others.find(|other| is_unlogged(other) != unlogged) {
+        _ if table.is_temporary() => format!("cannot change logged status of table \"{name}\" because it is temporary"),
+        Some(other) if is_unlogged(table) != unlogged => {
+            format!("could not change table \"{name}\" to {to} because it references {from} table \"{}\"", other.name)
+        }
+        _ => return Ok(()),
+    };
+    Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message))
+}
+
+/// Fails with 42601 if an action would assign to the referencing columns, of which one is generated.
+fn check_not_assigned(said: &ForeignKeyClause) -> SqlResult<()> {
+    let event = match (said.on_update, said.on_delete) {
+        (Action::Cascade | Action::SetNull | Action::SetDefault, _) => "UPDATE",
+        (_, Action::SetNull | Action::SetDefault) => "DELETE",
+        _ => return Ok(()),
+    };
+    Err(SqlError::syntax(format!("invalid ON {event} action for foreign key constraint containing generated column")))
+}
+
+/// Returns error 55000 for ALTER CONSTRAINT of the constraint `name` of `table`, which derives from `key` of `root`.
+pub(super) fn not_alterable((table, name): (&Table, &str), (root, key): (&Table, &ForeignKeyDescriptor)) -> SqlError {
+    let message = format!("cannot alter constraint \"{name}\" on relation \"{}\"", table.name);
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_detail(format!(
+            "Constraint \"{name}\" is derived from constraint \"{}\" of relation \"{}\".",
+            key.name, root.name
+        ))
+        .with_hint("You may alter the constraint it derives from, instead.")
+}
+
 fn set_on_delete(child: &TableDescriptor, said: &ForeignKeyClause) -> SqlResult<Vec<usize>> {
     positions(child, &said.set_on_delete)?;
     if let Some(other) = said.set_on_delete.iter().find(|name| !said.columns.contains(name)) {
@@ -102,6 +156,9 @@ fn positions(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<usize>>
     if names.len() > MAX_KEY_COLUMNS {
         let message = format!("cannot have more than {MAX_KEY_COLUMNS} keys in a foreign key");
         return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
+    }
+    if names.iter().any(|name| super::column::is_system(name)) {
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "system columns cannot be used in foreign keys"));
     }
     let position = |name: &String| {
         let at = table.position(name).filter(|at| !table.columns[*at].hidden);

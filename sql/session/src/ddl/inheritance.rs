@@ -176,7 +176,8 @@ pub fn followed(
             goes.then(|| operation.clone())
         }
         AlterColumn(_, SetType { .. } | SetDefault(_) | DropDefault | SetNotNull | DropNotNull)
-        | RenameColumn { .. } => Some(operation.clone()),
+        | RenameColumn { .. }
+        | AlterAction::Hint(_) => Some(operation.clone()),
         AddConstraint { constraint, not_valid } => inherited_constraint(constraint.clone(), (before, now), heir)
             .map(|constraint| AddConstraint { constraint, not_valid: *not_valid }),
         DropConstraint { name, .. } if !is_partitioned && keeps_check(catalog, heir, name) => None,
@@ -305,30 +306,74 @@ pub fn leave_to_children(pending: &mut PendingDdl, table: &Table, operation: &Al
     }
 }
 
-/// Merges a parent's new column or CHECK with the one that the child table `heir` defines locally, and returns the
-/// notice. `before` is the catalog before the change.
+/// Merges an ancestor's new column or CHECK with the one that the child table `heir` has already. Returns a notice for
+/// each parent from which it inherits the definition once more.
+///
+/// `before` is the catalog before the change, and `changed` has the ids of the ancestor and of its descendants.
 pub fn merge(
     pending: &mut PendingDdl,
-    before: &CatalogSnapshot,
+    (before, changed): (&CatalogSnapshot, &[u32]),
     operation: &AlterAction,
     heir: &Table,
-) -> Option<SqlError> {
-    let message = match operation {
-        AlterAction::AddColumn { column, .. } => {
-            let name = &column.name;
-            heir.position(name).filter(|_| before.parents_with_column(heir, name) == 0)?;
-            keep_local(pending, heir, std::slice::from_ref(name), &[]);
-            format!("merging definition of column \"{name}\" for child \"{}\"", heir.name)
-        }
+) -> Vec<SqlError> {
+    let has_check = |table: &Table, name: &str| table.checks.iter().any(|check| check.name == name);
+    let (name, is_column) = match operation {
+        AlterAction::AddColumn { column, .. } => (column.name.clone(), true),
         AlterAction::AddConstraint { constraint: Constraint::Check(check), .. } if !check.no_inherit => {
-            let name = check.name.as_ref()?;
-            heir.checks.iter().find(|own| own.name == *name).filter(|_| before.parents_with_check(heir, name) == 0)?;
-            keep_local(pending, heir, &[], std::slice::from_ref(name));
-            format!("merging constraint \"{name}\" with inherited definition")
+            let versions = changed.first().and_then(|id| before.by_id(*id).zip(pending.catalog.by_id(*id)));
+            let new = versions.and_then(|(old, now)| now.checks.iter().find(|check| !has_check(old, &check.name)));
+            let Some(new) = new else { return Vec::new() };
+            (new.name.clone(), false)
         }
-        _ => return None,
+        _ => return Vec::new(),
     };
-    Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message))
+    let had = |id: u32| {
+        before
+            .by_id(id)
+            .is_some_and(|old| if is_column { old.position(&name).is_some() } else { has_check(old, &name) })
+    };
+    let (inherited, message) = match is_column {
+        true => (
+            before.parents_with_column(heir, &name),
+            format!("merging definition of column \"{name}\" for child \"{}\"", heir.name),
+        ),
+        false => {
+            (before.parents_with_check(heir, &name), format!("merging constraint \"{name}\" with inherited definition"))
+        }
+    };
+    if had(heir.id) && inherited == 0 {
+        let (own, none) = (std::slice::from_ref(&name), &[][..]);
+        keep_local(pending, heir, if is_column { own } else { none }, if is_column { none } else { own });
+    }
+    let sources = heir.family.parents.iter().filter(|id| changed.contains(id) && !had(**id));
+    let merges = sources.skip(usize::from(!had(heir.id)));
+    merges.map(|_| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message.clone())).collect()
+}
+
+/// If ADD CONSTRAINT repeats a CHECK that the table only inherits, marks that as locally defined too, and returns the
+/// notice. Fails with 42710 or 42P17 if the two differ.
+pub fn merge_local(pending: &mut PendingDdl, table: &Table, operation: &AlterAction) -> SqlResult<Option<SqlError>> {
+    let AlterAction::AddConstraint { constraint: constraint @ Constraint::Check(check), not_valid } = operation else {
+        return Ok(None);
+    };
+    let Some(own) = table.checks.iter().find(|own| Some(&own.name) == check.name.as_ref()) else { return Ok(None) };
+    if table.family.partition.is_some()
+        || pending.catalog.parents_with_check(table, &own.name) == 0
+        || table.annotation(AnnotationKind::LocalCheck, own.id).is_some()
+    {
+        return Ok(None);
+    }
+    let parents = Vec::from_iter(table.family.parents.iter().filter_map(|id| pending.catalog.by_id(*id)).cloned());
+    super::inherited_constraints::check_declared(pending, table, &parents, std::slice::from_ref(constraint))?;
+    let name = &own.name;
+    if own.not_valid && !not_valid {
+        let message =
+            format!("constraint \"{name}\" conflicts with NOT VALID constraint on relation \"{}\"", table.name);
+        return Err(SqlError::new(SqlState("42P17"), message));
+    }
+    keep_local(pending, table, &[], std::slice::from_ref(name));
+    let message = format!("merging constraint \"{name}\" with inherited definition");
+    Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)))
 }
 
 /// Fails with 42P16 for a NO INHERIT check of a partitioned table.

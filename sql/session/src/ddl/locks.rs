@@ -9,7 +9,8 @@ use catalog::{
 use pg::{
     ObjectKind,
     ddl::{
-        AlterAction, AlterTable, ColumnAction, Constraint, CreateTable, Ddl, DetachMode, ExpressionForm, TableTarget,
+        AlterAction, AlterTable, ColumnAction, Constraint, CreateTable, Ddl, DetachMode, ExpressionForm, Hint,
+        TableTarget,
     },
 };
 
@@ -310,7 +311,9 @@ fn alter_mode(action: &AlterAction, of_index: bool) -> Option<Mode> {
         _ if of_index => Mode::ShareUpdateExclusive,
         AlterAction::Detach { mode: DetachMode::Concurrently | DetachMode::Finalize, .. }
         | AlterAction::Attach(..)
-        | AlterAction::Hint(_)
+        | AlterAction::Hint(
+            Hint::Parameters(_) | Hint::Statistics(..) | Hint::Cluster(_) | Hint::ColumnParameters(..),
+        )
         | AlterAction::ValidateConstraint(_) => Mode::ShareUpdateExclusive,
         AlterAction::SwitchTriggers(..) | AlterAction::AddConstraint { constraint: Constraint::ForeignKey(_), .. } => {
             Mode::ShareRowExclusive

@@ -46,8 +46,16 @@ fn not_partitioned(what: String) -> SqlError {
     SqlError::new(SqlState("42P17"), format!("{what} is not partitioned"))
 }
 
-/// Runs a CREATE TABLE without LIKE. Returns its notices.
-pub async fn create(place: DdlScope<'_>, pending: &mut PendingDdl, create: &CreateTable) -> SqlResult<Vec<SqlError>> {
+/// Runs a CREATE TABLE without LIKE. Adds the notices about merged definitions to `merges`, and returns the others.
+pub async fn create(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    create: &CreateTable,
+    merges: &mut Vec<SqlError>,
+) -> SqlResult<Vec<SqlError>> {
+    if create.partition_key.is_some() && create.bound.is_none() && !create.parents.is_empty() {
+        return Err(SqlError::new(SqlState("42P17"), "cannot create partitioned table as inheritance child"));
+    }
     let create = &*super::typed_table::with_columns(create, &pending.catalog)?;
     let schema = pending.catalog.creation_schema(&create.name, create.temporary)?;
     let name = RelationName::qualified(&schema, &create.name.name);
@@ -55,9 +63,10 @@ pub async fn create(place: DdlScope<'_>, pending: &mut PendingDdl, create: &Crea
         create.parents.iter().map(|name| pending.catalog.relation(name).cloned()).collect::<SqlResult<Vec<Table>>>()?;
     check_parents(create, &parents)?;
     create_table::check_width(create)?;
-    let (all, mut notices) = with_inherited(&pending.catalog, create, &name, &parents)?;
+    let all = with_inherited(&pending.catalog, create, &name, &parents, merges)?;
     let whole = CreateTable { columns: all.columns, constraints: all.constraints, ..create.clone() };
     if let Some(exists) = create_table::create(place.gateway, pending, &whole).await? {
+        merges.clear();
         return Ok(vec![exists]);
     }
     super::inherited_constraints::check_between_parents(&pending.catalog, &parents, &create.columns)?;
@@ -77,8 +86,7 @@ pub async fn create(place: DdlScope<'_>, pending: &mut PendingDdl, create: &Crea
     }
     let declared = (table.id, &whole.constraints[..]);
     Box::pin(super::exclusion::add_declared(place.gateway, pending, declared, place.transaction)).await?;
-    notices.extend(Box::pin(create_indexes(place, pending, &all.indexes)).await?);
-    Ok(notices)
+    Box::pin(create_indexes(place, pending, &all.indexes)).await
 }
 
 async fn create_indexes(
@@ -109,27 +117,26 @@ fn check_parents(create: &CreateTable, parents: &[Table]) -> SqlResult<()> {
             _ => {}
         }
     }
-    if create.partition_key.is_some() && create.bound.is_none() && !parents.is_empty() {
-        return wrong_kind("cannot create partitioned table as inheritance child".to_owned());
-    }
     Ok(())
 }
 
 /// Returns the columns, constraints and indexes of a new table, merged with those that it inherits from its parents.
-/// Also returns the notices about merged definitions.
+/// Adds a notice for each merged definition to `notices`.
 fn with_inherited(
     catalog: &Arc<CatalogSnapshot>,
     create: &CreateTable,
     new: &RelationName,
     parents: &[Table],
-) -> SqlResult<(definition::Definitions, Vec<SqlError>)> {
-    let (mut all, mut notices, is_partition) = (definition::Definitions::default(), Vec::new(), create.bound.is_some());
+    notices: &mut Vec<SqlError>,
+) -> SqlResult<definition::Definitions> {
+    let (mut all, is_partition) = (definition::Definitions::default(), create.bound.is_some());
     for parent in parents {
         let mut inherited = definition::of_table(catalog, parent, &definition::inheritance(is_partition), new)?;
         for column in &inherited.columns {
-            if merged(catalog, &mut all.columns, column, "inherited column")?.is_some() {
+            if all.columns.iter().any(|known| known.name == column.name) {
                 notices.push(notice(format!("merging multiple inherited definitions of column \"{}\"", column.name)));
             }
+            merge_column(catalog, &mut all.columns, column, "inherited column")?;
         }
         let stays = |constraint: &Constraint| matches!(constraint, Constraint::Check(check) if check.no_inherit);
         inherited
@@ -149,12 +156,15 @@ fn with_inherited(
                 format!("column \"{name}\" specified more than once"),
             ));
         }
-        let Some(at) = merged(catalog, &mut all.columns, column, "column")?.filter(|_| !is_partition) else { continue };
-        notices.push(match at == said {
-            true => notice(format!("merging column \"{name}\" with inherited definition")),
-            false => notice(format!("moving and merging column \"{name}\" with inherited definition"))
-                .with_detail("User-specified column moved to the position of the inherited column."),
-        });
+        let inherited_at = all.columns.iter().position(|known| known.name == *name).filter(|_| !is_partition);
+        notices.extend(inherited_at.map(|at| {
+            match at == said {
+                true => notice(format!("merging column \"{name}\" with inherited definition")),
+                false => notice(format!("moving and merging column \"{name}\" with inherited definition"))
+                    .with_detail("User-specified column moved to the position of the inherited column."),
+            }
+        }));
+        merge_column(catalog, &mut all.columns, column, "column")?;
     }
     let inherited = Vec::from_iter(all.constraints.iter().filter_map(check_name).cloned());
     for own in &create.constraints {
@@ -163,7 +173,7 @@ fn with_inherited(
             None => all.constraints.push(own.clone()),
         }
     }
-    Ok((all, notices))
+    Ok(all)
 }
 
 fn same_constraint(one: &Constraint, other: &Constraint) -> bool {
@@ -177,18 +187,18 @@ fn check_name(constraint: &Constraint) -> Option<&String> {
     if let Constraint::Check(check) = constraint { check.name.as_ref() } else { None }
 }
 
-/// Adds a column, or merges it into the existing column of the same name and returns that column's position. Fails with
-/// 42804 for a different type. `what` names the kind of column in errors.
-fn merged(
+/// Adds a column, or merges it into the existing column of the same name. Fails with 42804 for a different type.
+/// `what` names the kind of column in errors.
+fn merge_column(
     catalog: &CatalogSnapshot,
     columns: &mut Vec<ColumnDefinition>,
     column: &ColumnDefinition,
     what: &str,
-) -> SqlResult<Option<usize>> {
+) -> SqlResult<()> {
     let name = &column.name;
     let Some(at) = columns.iter().position(|known| known.name == *name) else {
         columns.push(column.clone());
-        return Ok(None);
+        return Ok(());
     };
     let known = &mut columns[at];
     // A partition's column definitions have no type, so compare types only if both have one.
@@ -207,7 +217,7 @@ fn merged(
     known.compression = known.compression.take().or_else(|| column.compression.clone());
     known.value = column.value.clone().or(known.value.take());
     known.not_null |= column.not_null;
-    Ok(Some(at))
+    Ok(())
 }
 
 /// Fails with 42804 for two definitions of a column with different storage modes or compression methods.
@@ -217,9 +227,15 @@ fn check_storage(known: &ColumnDefinition, new: &ColumnDefinition, what: &str) -
         let message = format!("column \"{name}\" has a compression method conflict");
         return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
     }
-    if new.storage.is_some() && known.storage.is_some() && known.storage != new.storage {
+    if let Some(modes) = known.storage.as_deref().zip(new.storage.as_deref()).filter(|(known, new)| known != new) {
+        let [known, new] = [modes.0, modes.1].map(|mode| match mode {
+            "p" => "PLAIN",
+            "m" => "MAIN",
+            "e" => "EXTERNAL",
+            _ => "EXTENDED",
+        });
         let message = format!("{what} \"{name}\" has a storage parameter conflict");
-        return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
+        return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message).with_detail(format!("{known} versus {new}")));
     }
     Ok(())
 }
@@ -236,7 +252,11 @@ fn check_generation(known: &ColumnDefinition, new: &ColumnDefinition, is_own: bo
     };
     let (name, invalid) = (&new.name, |message| SqlError::new(SqlState("42611"), message));
     Err(match (value(known), value(new), is_own) {
-        (Some(Ok(_)), Some(Ok(_)), true) => invalid(format!("child column \"{name}\" specifies generation expression")),
+        (Some(Ok(_)), Some(Ok(_)), true) => invalid(format!("child column \"{name}\" specifies generation expression"))
+            .with_hint(
+                "Omit the generation expression in the definition of the child table column to inherit the generation \
+             expression from the parent table.",
+            ),
         (Some(Ok(_)), Some(Err(what)), true) => {
             invalid(format!("column \"{name}\" inherits from generated column but specifies {what}"))
         }
@@ -454,7 +474,7 @@ pub async fn attach(
         TableRelationships { partitioned_by: None, children, .. } if !children.is_empty() => {
             wrong_kind("cannot attach inheritance parent as partition")
         }
-        _ => check_child(pending, partition, table),
+        _ => check_attachable(pending, partition, table),
     }?;
     enter(place, pending, (partition, false), std::slice::from_ref(table), Some(bound)).await?;
     for member in Vec::from_iter(pending.catalog.descendants(partition.id).into_iter().cloned()) {
@@ -480,6 +500,27 @@ pub async fn attach(
 
 fn is_same_key(one: &KeyClause, other: &KeyClause) -> bool {
     (one.primary, &one.columns, one.nulls_not_distinct) == (other.primary, &other.columns, other.nulls_not_distinct)
+}
+
+/// Like [`check_child`], for a new partition of `table`. Also fails with 42804 if it has further columns, and with
+/// 0A000 if it would inherit a foreign key to itself.
+fn check_attachable(pending: &PendingDdl, partition: &Table, table: &Table) -> SqlResult<()> {
+    let (name, members) = (&partition.name, pending.catalog.descendants(partition.id));
+    if let Some((_, extra)) = partition.visible().find(|(_, column)| table.position(&column.name).is_none()) {
+        let message =
+            format!("table \"{name}\" contains column \"{}\" not found in parent \"{}\"", extra.name, table.name);
+        return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message)
+            .with_detail("The new partition may contain only the columns present in parent."));
+    }
+    check_child(pending, partition, table)?;
+    let Some(key) = table.foreign_keys.iter().find(|key| members.iter().any(|own| own.id == key.parent)) else {
+        return Ok(());
+    };
+    let message = format!(
+        "cannot attach table \"{name}\" as a partition because it is referenced by foreign key \"{}\"",
+        key.name
+    );
+    Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
 }
 
 /// Runs ALTER TABLE … INHERIT.

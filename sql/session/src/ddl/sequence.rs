@@ -173,9 +173,11 @@ pub async fn set_options(
 ) -> SqlResult<()> {
     let mut new = altered(old, said, &pending.catalog)?;
     if let Some(column) = &said.owner {
-        if is_of_identity(&pending.catalog, old) {
-            let error = SqlError::unsupported("another owner for the sequence of an identity column");
-            return Err(error);
+        if let Some(table) = old.owner.and_then(|owner| pending.catalog.by_id(owner.table))
+            && is_of_identity(&pending.catalog, old)
+        {
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot change ownership of identity sequence")
+                .with_detail(format!("Sequence \"{}\" is linked to table \"{}\".", old.name, table.name)));
         }
         new.owner = column.as_ref().map(|column| owner(&pending.catalog, column, &old.schema)).transpose()?;
     }

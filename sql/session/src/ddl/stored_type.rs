@@ -125,6 +125,16 @@ impl Values {
         let catalog = Arc::clone(&pending.catalog);
         domain::columns(&catalog, self.type_id)
             .for_each(|(table, at)| tables.entry(table.id).or_insert((table, Vec::new())).1.push(at));
+        let has_key = |table: &&Table| {
+            let mut keys = table.expression_indexes.iter().flat_map(|index| &index.keys);
+            keys.any(|key| catalog.parts_of_type(key.column_type.pg_type.oid()).contains(&self.type_id))
+        };
+        if matches!(self.change, Change::Attributes(_))
+            && let Some(table) = catalog.tables().filter(|table| !tables.contains_key(&table.id)).find(has_key)
+        {
+            let what = format!("a change of the attributes of a type that an index of \"{}\" stores", table.name);
+            return Err(SqlError::unsupported(what).with_hint("Drop the index, and create it again afterwards."));
+        }
         for (table, columns) in tables.into_values() {
             rewrite(place.gateway, pending, table, self.rewritten(table, &columns)?, place.transaction).await?;
         }

@@ -61,7 +61,9 @@ fn followers(catalog: &CatalogSnapshot, tables: &mut Vec<Table>, cascade: bool) 
     let mut at = 0;
     while let Some(table) = tables.get(at).cloned() {
         at += 1;
-        for (child, _, _) in foreign_key::on_table(catalog, &table, None) {
+        let mut children = foreign_key::on_table(catalog, &table, None);
+        children.sort_by_key(|(child, ..)| child.id);
+        for (child, _, _) in children {
             if !known.insert(child.id) {
                 continue;
             }

@@ -571,6 +571,8 @@ impl Session {
         owner::settle(&before, &mut pending)?;
         ddl::row_type::settle(&before, &mut pending)?;
         foreign_key::settle(&before, &mut pending)?;
+        ddl::partition_constraint::settle(&self.gateway, &before, &mut pending).boxed().await?;
+        ddl::create_table::check_temporary_names(&before, &pending)?;
         comment::settle(&before, &mut pending);
         let features = ddl::cluster_version::gated_features(&before, &pending);
         self.gateway.check_cluster_version(&features).boxed().await?;
@@ -631,7 +633,10 @@ impl Session {
         let (gateway, facts) = (Arc::clone(&self.gateway), Arc::clone(&pending.facts));
         let (tag, notices) = match statement {
             SchemaStatement::Ddl(statement, _) => {
-                (statement.tag(), self.apply_ddl(transaction, pending, statement).await?)
+                let mut earlier = Vec::new();
+                let applied = self.apply_ddl(transaction, pending, statement, &mut earlier).await;
+                self.notices.extend(earlier);
+                (statement.tag(), applied?)
             }
             SchemaStatement::Drop(request) => {
                 ("DROP", ddl::drop::run(&gateway, pending, request.clone(), &transaction).await?)
@@ -687,7 +692,7 @@ impl Session {
         let all: Vec<String> = pending.catalog.searched().schemas().map(str::to_owned).collect();
         // Triggers and rules are created in the schema of their table.
         let makes = tag.starts_with("CREATE") && !matches!(tag, "CREATE TRIGGER" | "CREATE RULE");
-        let mut schemas = match temporary.is_some() || !makes {
+        let mut schemas = match temporary.is_some() || !makes || pending.catalog.searched().begins_with_temporary {
             true => all.clone(),
             false => pending.catalog.searched().path.to_vec(),
         };
@@ -721,12 +726,14 @@ impl Session {
         Ok(())
     }
 
-    /// Runs DDL for tables, indexes or sequences. Returns the notices.
+    /// Runs DDL for tables, indexes or sequences. Returns the notices, except for those that it adds to `earlier`,
+    /// which the client gets even if the statement fails.
     async fn apply_ddl(
         &mut self,
         transaction: DdlTransaction<'_>,
         pending: &mut PendingDdl,
         statement: &Ddl,
+        earlier: &mut Vec<SqlError>,
     ) -> SqlResult<Vec<SqlError>> {
         let schema = match statement {
             Ddl::CreateTable(create) => Some(pending.catalog.creation_schema(&create.name, create.temporary)?),
@@ -738,7 +745,7 @@ impl Session {
         let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
         let place = partition::DdlScope { gateway, transaction, facts: &facts };
         match statement {
-            Ddl::CreateTable(create) => Box::pin(partition::create(place, pending, create)).await,
+            Ddl::CreateTable(create) => Box::pin(partition::create(place, pending, create, earlier)).await,
             Ddl::CreateSequence(create) => sequence::create(gateway, pending, create).await.map(Vec::from_iter),
             Ddl::AlterSequence(alter) => sequence::alter(gateway, pending, alter).await.map(Vec::from_iter),
             Ddl::CreateIndex(create) => {

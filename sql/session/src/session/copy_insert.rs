@@ -35,7 +35,18 @@ impl CopyInsert {
     pub fn new(session: &Session, table: &Table, copy: &CopyStatement) -> SqlResult<Self> {
         let (columns, rows) = (columns_of(table, &copy.what.columns)?, RowStore::new(&session.gateway.config().spill));
         let insert = CopyInsert { table: Arc::clone(table), columns, condition: copy.what.condition.clone(), rows };
-        insert.analyze(session).map(|_| insert)
+        insert.analyze(session)?;
+        insert.check_condition().map(|()| insert)
+    }
+
+    /// Fails with 42P10 if WHERE reads a generated column, which has no value yet.
+    fn check_condition(&self) -> SqlResult<()> {
+        let read = self.condition.as_deref().map(pg::binding::columns_of).unwrap_or_default();
+        let reads_row = read.iter().any(|name| *name == self.table.name && self.table.position(name).is_none());
+        let mut generated = self.table.columns.iter().filter(|column| column.generated.is_some());
+        let Some(column) = generated.find(|column| reads_row || read.contains(&column.name)) else { return Ok(()) };
+        Err(SqlError::new(SqlState("42P10"), "generated columns are not supported in COPY FROM WHERE conditions")
+            .with_detail(format!("Column \"{}\" is a generated column.", column.name)))
     }
 
     /// Buffers one input row for the INSERT. Fails with 53100 if the buffer spills to a full disk.

@@ -252,7 +252,7 @@ impl AnalyzerCatalog {
     /// Prepares a stored expression for changing a column's type to `to`. Adds an explicit cast to each quoted literal,
     /// such as `'1'::int4`, so that the literal keeps its current type.
     ///
-    /// No cast is added if both the literal's type and `to` are `text` or `varchar`.
+    /// Except in a default, no cast is added if both the literal's type and `to` are `text` or `varchar`.
     pub fn with_literal_types(&self, table: u32, (kind, text): (TextKind, &str), to: u32) -> Result<String> {
         let Rewrite { references, statement, .. } =
             self.rewrite_text(Some(table), (kind, text), &SessionSnapshot::without_path(), self)?;
@@ -262,7 +262,8 @@ impl AnalyzerCatalog {
         for (location, type_oid) in references.literal_types {
             let own = catalog.type_by_oid(type_oid).and_then(|row| full_name(catalog, row.namespace, &row.name));
             let name = own.or_else(|| Some(qualified("pg_catalog", builtin::type_by_oid(type_oid)?.name)));
-            let are_strings = [type_oid, to].iter().all(|own| matches!(*own, oid::TEXT | oid::VARCHAR));
+            let are_strings = !matches!(kind, TextKind::Assignment(..))
+                && [type_oid, to].iter().all(|own| matches!(*own, oid::TEXT | oid::VARCHAR));
             let name = name.filter(|_| type_oid != oid::UNKNOWN && !are_strings);
             let at = source.at(location).filter(|at| source.is_string(*at) && !typed.contains(at));
             if let Some((at, name)) = at.zip(name) {

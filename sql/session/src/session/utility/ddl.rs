@@ -234,7 +234,10 @@ impl Session {
         let mut whole = CreateTable { likes: Vec::new(), ..create.clone() };
         let (mut indexes, mut comments) = (Vec::new(), Vec::new());
         for like in create.likes.iter().filter(|_| !(exists && create.if_not_exists)) {
-            let copy = definition::of_like(&self.snapshot(), like, &name)?;
+            let copy = definition::of_like(&self.snapshot(), like, &name).map_err(|error| {
+                let found = mistake_in(sql, &self.snapshot(), &self.facts());
+                found.filter(|found| found.message == error.message).unwrap_or(error)
+            })?;
             let at = like.position + whole.columns.len() - create.columns.len();
             whole.columns.splice(at..at, copy.columns);
             whole.constraints.extend(copy.constraints);
