@@ -43,8 +43,8 @@ impl Session {
             self.notices.truncate(notices);
         }
         let now = self.snapshot();
-        let left = emptied.iter().filter_map(|table| now.by_id(table.id));
-        for table in left.clone() {
+        let left = Vec::from_iter(emptied.iter().filter_map(|table| now.by_id(table.id)));
+        for table in &left {
             let mut children = table.family.referrers.iter().filter_map(|id| now.by_id(*id));
             if let Some(child) = children.find(|child| child.family.on_commit != OnCommit::DeleteRows) {
                 let (child, parent, message) =
@@ -55,7 +55,7 @@ impl Session {
             }
         }
         let tables = Vec::from_iter(
-            left.map(|table| TableTarget { name: RelationName::qualified(&schema, &table.name), only: true }),
+            left.iter().map(|table| TableTarget { name: RelationName::qualified(&schema, &table.name), only: true }),
         );
         if tables.is_empty() {
             return Ok(());
