@@ -37,6 +37,7 @@ CREATE TABLE visit (id serial, day date NOT NULL, n int, "order" jsonb DEFAULT '
 CREATE INDEX visit_n ON visit (n);
 CREATE TABLE visit_2024 PARTITION OF visit FOR VALUES FROM ('2024-01-01') TO ('2025-01-01');
 CREATE TABLE visit_other PARTITION OF visit DEFAULT;
+CREATE TABLE visit_note (id int, day date, note text, FOREIGN KEY (id, day) REFERENCES visit) WITH (toast.autovacuum_enabled = off);
 CREATE TABLE a_history (was author, editions book[]);
 CREATE TABLE shop.shelves OF shop.place (shelf PRIMARY KEY, "at" DEFAULT 'top');
 CREATE TABLE base (a int);

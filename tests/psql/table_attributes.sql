@@ -1,0 +1,48 @@
+-- pg_attribute's system columns, TOAST tables, and what the catalog keeps when columns change.
+CREATE DATABASE table_attributes;
+\c table_attributes
+CREATE TABLE narrow (a int, b varchar(100)) WITH (toast.autovacuum_enabled = off);
+CREATE TABLE wide (id serial, a int UNIQUE, b text) WITH (fillfactor = 50, toast.autovacuum_enabled = off);
+CREATE INDEX ON wide (a, b);
+CREATE VIEW v AS SELECT a FROM wide;
+SELECT attname, attnum, atttypid::regtype, attlen, attnotnull, attstattarget FROM pg_attribute WHERE attrelid = 'narrow'::regclass ORDER BY attnum;
+SELECT relname, count(*) FILTER (WHERE attnum < 0) AS system, count(*), reltoastrelid <> 0 AS has_toast
+  FROM pg_class c JOIN pg_attribute ON attrelid = c.oid WHERE relnamespace = 'public'::regnamespace GROUP BY 1, 4 ORDER BY 1;
+SELECT column_name FROM information_schema.columns WHERE table_name = 'narrow' ORDER BY ordinal_position;
+ALTER TABLE wide DROP COLUMN xmin;
+ALTER TABLE wide SET (toast.vacuum_truncate = false), RESET (toast.autovacuum_enabled);
+ALTER TABLE wide SET (toast.fillfactor = 50);
+SELECT t.relkind, t.relnamespace::regnamespace, t.reloptions, c.reloptions, t.oid::regclass::text = 'pg_toast.pg_toast_' || c.oid AS is_named,
+    pg_relation_size(t.oid), pg_table_is_visible(t.oid), indkey, indisprimary
+  FROM pg_class c JOIN pg_class t ON t.oid = c.reltoastrelid JOIN pg_index ON indrelid = t.oid WHERE c.relname = 'wide';
+SELECT pg_filenode_relation(0, pg_relation_filenode('wide')), pg_relation_filenode('v');
+CREATE TABLE pg_toast.mine (a int);
+\dt
+\di
+-- An index keeps the names that its columns had, and LIKE derives its names from them.
+ALTER TABLE wide RENAME a TO z;
+SELECT attname FROM pg_attribute WHERE attrelid = 'wide_a_b_idx'::regclass ORDER BY attnum;
+CREATE TABLE copy (LIKE wide INCLUDING INDEXES);
+\d copy
+ALTER TABLE narrow ADD c text DEFAULT 'a b', ADD d int;
+SELECT attname, atthasmissing, attmissingval FROM pg_attribute WHERE attrelid = 'narrow'::regclass AND attnum > 2 ORDER BY attnum;
+CREATE TABLE defaults (a int DEFAULT 1, b varchar(5) DEFAULT 'x', c numeric DEFAULT 1.5, d int DEFAULT 1 + 2, e text DEFAULT 'y', f int DEFAULT '5');
+ALTER TABLE defaults ALTER a TYPE bigint, ALTER b TYPE text, ALTER c TYPE int, ALTER d TYPE text, ALTER e TYPE varchar(9), ALTER f TYPE bigint;
+\d defaults
+INSERT INTO defaults DEFAULT VALUES RETURNING *;
+CREATE TABLE own (a int CHECK (tableoid::regclass::text = 'own'));
+CREATE TABLE heir () INHERITS (own);
+INSERT INTO own VALUES (1);
+INSERT INTO heir VALUES (1);
+-- The search path never finds a temporary function.
+CREATE FUNCTION which() RETURNS text LANGUAGE sql AS $$SELECT 'public'$$;
+CREATE FUNCTION pg_temp.which() RETURNS text LANGUAGE sql AS $$SELECT 'temporary'$$;
+CREATE FUNCTION pg_temp.only_here() RETURNS int LANGUAGE sql AS 'SELECT 1';
+SELECT which(), pg_temp.which();
+SELECT only_here();
+SET search_path = pg_temp, public;
+SELECT which(), current_schema() LIKE 'pg_temp_%' AS is_temporary;
+CREATE TABLE passing (a int);
+SELECT relpersistence FROM pg_class WHERE oid = 'passing'::regclass;
+\c postgres
+DROP DATABASE table_attributes;
