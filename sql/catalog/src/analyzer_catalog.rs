@@ -179,7 +179,8 @@ pub fn groups(ids: impl Iterator<Item = u32>, snapshot: &CatalogSnapshot) -> Sql
     Vec::from_iter(ids).chunk_by(|a, b| place(*a) == place(*b)).map(make).collect()
 }
 
-fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
+/// Returns one analyser catalog for all the objects or tables with these ids.
+pub(crate) fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
     let mut wanted = RequestedObjects { runs: false, ..RequestedObjects::new("", snapshot) };
     for id in &ids {
         wanted.by_id(*id);
@@ -243,6 +244,15 @@ pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<An
     let text = sql.split_once('\'').filter(|(head, _)| is_comment(sql) && head.matches('"').count() % 2 == 0);
     let mut wanted = RequestedObjects::defining(text.map_or(sql, |(head, _)| head), snapshot);
     wanted.unnamed();
+    wanted.follow();
+    wanted.names()
+}
+
+/// Returns the analyser's catalog for a [`pg::OperatorClassStatement`], which has all operator classes and families.
+pub fn for_operator_classes(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
+    let mut wanted = RequestedObjects::defining(sql, snapshot);
+    let all = [ObjectKind::OperatorFamily, ObjectKind::OperatorClass].into_iter().flat_map(|kind| snapshot.of_kind(kind));
+    all.for_each(|object| wanted.object(object));
     wanted.follow();
     wanted.names()
 }
@@ -332,9 +342,13 @@ impl<'a> RequestedObjects<'a> {
     }
 
     /// Adds the objects that a statement can use without naming them: casts, and text search objects, which a setting
-    /// or a column may name.
+    /// or a column may name. `satisfies_hash_partition` may get the oid of any partitioned table.
     fn unnamed(&mut self) {
-        let snapshot = self.snapshot;
+        let (snapshot, function) = (self.snapshot, pg::SATISFIES_HASH_PARTITION.as_bytes());
+        let has_call = |text: &String| text.as_bytes().windows(function.len()).any(|own| own.eq_ignore_ascii_case(function));
+        if self.runs && self.texts.iter().any(has_call) {
+            snapshot.tables().filter(|table| table.family.partitioned_by.is_some()).for_each(|table| self.one(table));
+        }
         let all = TEXT_SEARCH.into_iter().chain([ObjectKind::Cast]).flat_map(|kind| snapshot.of_kind(kind));
         all.for_each(|object| self.object(object));
     }

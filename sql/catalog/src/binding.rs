@@ -61,7 +61,7 @@ impl ObjectDescriptor {
     pub fn is_bindable(&self) -> bool {
         use ObjectKind::{Condition, Function, Operator, Query, Rule, Trigger, Type, View};
         if self.kind.has_generated_definition() {
-            return true;
+            return self.extension.is_none();
         }
         self.extension.is_none()
             && matches!(self.kind, View | Query | Condition | Type | Function | Operator | Trigger | Rule)

@@ -89,7 +89,7 @@ impl CatalogChanges {
             (Feature::VectorIndexes, self.put.iter().any(has_vector_index)),
             (Feature::SystemSettings, roles.is_some_and(|roles| !roles.system_settings.is_empty())),
             (Feature::NamespaceGrants, roles.is_some_and(|roles| !roles.namespace_grants.is_empty())),
-            (Feature::ExtendedObjects, self.put_objects.iter().any(|object| object.kind.has_generated_definition())),
+            (Feature::ExtendedObjects, self.put_objects.iter().any(|own| own.kind.has_generated_definition() && own.is_bindable())),
             (Feature::Collations, self.uses_collations()),
         ];
         uses.into_iter().filter_map(|(feature, is_used)| is_used.then_some(feature)).collect()

@@ -116,10 +116,9 @@ impl CatalogSnapshot {
         let is_member = |object: &&Object| {
             object.schema == schema && Securable::object(object).is_some_and(|own| own.class != Class::Schema)
         };
-        let classes = self.of_kind(ObjectKind::OperatorClass).filter(|class| class.schema == schema);
         (self.tables().filter(|table| table.schema == schema).map(|table| table.id))
             .chain(self.sequences().filter(|sequence| sequence.schema == schema).map(|sequence| sequence.id))
-            .chain(self.objects().filter(is_member).chain(classes).map(|object| object.id))
+            .chain(self.objects().filter(is_member).map(|object| object.id))
             .collect()
     }
 
@@ -215,7 +214,7 @@ impl CatalogSnapshot {
             (ObjectKind::View, _) if address.oid == oids::rule(object.id) => format!("rule _RETURN on {}", view()),
             (ObjectKind::View, _) if address == Address::relation(oids::view(object.id)) => view(),
             (ObjectKind::Extension, _) => format!("extension {}", object.name),
-            (ObjectKind::OperatorClass, _) => {
+            (ObjectKind::OperatorClass, _) if object.extension.is_some() => {
                 let noun = if address.class == PG_OPFAMILY { "family" } else { "class" };
                 format!("operator {noun} {} for access method {}", object.name, object.access_method())
             }

@@ -50,6 +50,7 @@ pub mod links;
 pub mod name;
 pub mod object;
 pub mod oids;
+pub mod operator_class;
 pub mod placement;
 pub mod planted;
 pub mod protection;

@@ -93,7 +93,7 @@ impl ObjectDescriptor {
     pub fn is_gone(&self) -> bool {
         self.kind == ObjectKind::Schema && self.statements.is_empty()
     }
-    /// The access method of an operator class.
+    /// The access method of an extension's operator class.
     pub fn access_method(&self) -> &str {
         let text = self.statements.first().map_or("", String::as_str);
         text.split_once(" USING ").and_then(|(_, rest)| rest.split_whitespace().next()).unwrap_or_default()
@@ -146,7 +146,7 @@ struct ObjectRecord {
 }
 
 /// Records store a kind as its index in this array, so the order must not change.
-const KINDS: [ObjectKind; 18] = [
+const KINDS: [ObjectKind; 19] = [
     ObjectKind::Schema,
     ObjectKind::View,
     ObjectKind::Type,
@@ -165,6 +165,7 @@ const KINDS: [ObjectKind; 18] = [
     ObjectKind::Statistics,
     ObjectKind::TextSearchConfiguration,
     ObjectKind::TextSearchDictionary,
+    ObjectKind::OperatorFamily,
 ];
 
 /// Encodes a descriptor for storage.

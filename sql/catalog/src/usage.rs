@@ -17,7 +17,8 @@ pub fn tables_using(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = 
     let names = names.chain(catalog.by_id(id).map(|table| &table.name));
     let names = Vec::from_iter(names.map(|name| format!(".{}", quoted(name))));
     // An index does not name the default operator class of a key.
-    let method = object.filter(|object| object.kind == ObjectKind::OperatorClass).map(|class| class.access_method());
+    let class = object.filter(|object| object.kind == ObjectKind::OperatorClass && object.extension.is_some());
+    let method = class.map(|class| class.access_method());
     catalog.tables().filter(move |table| {
         let is_typed = table.columns.iter().any(|column| {
             let oid = column.column_type.pg_type.oid();

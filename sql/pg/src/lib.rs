@@ -56,6 +56,7 @@ mod values;
 pub mod window;
 
 pub use analyze::current_of;
+pub use analyze::operator_classes::OperatorClassStatement;
 pub use analyze::{
     binding, dependencies,
     dependencies::{Address, Dependency, DependencyKind},
@@ -89,7 +90,9 @@ pub use deparse::{
     domains, plan_text,
 };
 pub use encoding::Encoding;
+pub use extensions::base_type::members as type_members;
 pub use functions::current_of::NAME as CURRENT_OF;
+pub use functions::partition_classes::SATISFIES_NAME as SATISFIES_HASH_PARTITION;
 pub use functions::{
     call_scope,
     call_scope::CallScope,
@@ -128,7 +131,7 @@ pub use values::{
     builtin::{Builtin, CastContext},
     embedded_oids, io, keys, spatial_terms, terms,
 };
-pub use values::{exclusion, extents};
+pub use values::{exclusion, extents, index_classes};
 
 /// A compile-time check that these types can be shared between threads.
 const _: () = {

@@ -248,7 +248,22 @@ impl<'a> Runtime<'a> {
     pub fn output(&self, oid: u32, value: &Value) -> Result<String> {
         let (mut text, (oid, value)) = (Vec::new(), lsn_output::printable(oid, value));
         rupg_func::output(oid, &value, self, &mut text)?;
-        String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))
+        let text = String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))?;
+        match &*value {
+            Value::Oid(operator) if oid == rupg_types::oid::REGOPERATOR => self.with_operand_types(*operator, text),
+            _ => Ok(text),
+        }
+    }
+
+    /// Corrects the text of a `regoperator`, in which the rupg library does not name user-defined types.
+    fn with_operand_types(&self, operator: u32, text: String) -> Result<String> {
+        let found = rupg_pgcatalog::builtin::operator_by_oid(operator).filter(|_| crate::oids::object_of(operator).is_some());
+        let own = self.names().and_then(|names| names.catalog().operator(operator)).map(|row| [row.left, row.right]);
+        let (Some(types), Some((name, _))) = (own.or(found.map(|row| [row.left, row.right])), text.rsplit_once('(')) else {
+            return Ok(text);
+        };
+        let shown = |of: u32| if of == 0 { Ok("NONE".to_owned()) } else { self.output(rupg_types::oid::REGTYPE, &Value::Oid(of)) };
+        Ok(format!("{name}({},{})", shown(types[0])?, shown(types[1])?))
     }
 
     /// Returns a copy of the session snapshot [`Runtime::facts`] with the current values of the settings that a

@@ -132,6 +132,7 @@ impl CatalogSnapshot {
         self.check_schema_usage(object)?;
         match self.acts_as(self.user(), self.protection(object).owner) {
             true => Ok(()),
+            false if object.class == Class::Aggregate => Err(denied(format!("must be owner of function {}", object.name))),
             false => Err(denied(format!("must be owner of {} {}", object.class.noun(), object.name))),
         }
     }

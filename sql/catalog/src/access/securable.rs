@@ -65,7 +65,7 @@ pub fn all_privileges(class: Class) -> Privileges {
         Class::Type | Class::Domain | Class::Language => acl::USAGE,
         Class::Schema => acl::USAGE | acl::CREATE,
         Class::Database => acl::CREATE | acl::TEMPORARY | acl::CONNECT,
-        Class::Operator | Class::Extension => 0,
+        Class::Operator | Class::OperatorClass | Class::OperatorFamily | Class::Extension => 0,
         Class::Collation => 0,
     }
 }
@@ -137,6 +137,8 @@ impl Securable {
             ObjectKind::Function if says("aggregate") => Class::Aggregate,
             ObjectKind::Function => Class::Function,
             ObjectKind::Operator => Class::Operator,
+            ObjectKind::OperatorClass => Class::OperatorClass,
+            ObjectKind::OperatorFamily => Class::OperatorFamily,
             ObjectKind::Schema if !object.is_gone() => Class::Schema,
             ObjectKind::Database => Class::Database,
             ObjectKind::Extension => Class::Extension,

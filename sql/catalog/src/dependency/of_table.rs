@@ -118,10 +118,11 @@ impl DependencyCollector<'_> {
         }
         texts().for_each(|text| self.named_in(own, TextKind::Expression, text));
         let classes = index.keys.iter().zip(&clauses.keys).filter_map(|(key, clauses)| {
-            self.catalog.class_of_key(index.method(), key.column_type.pg_type.oid(), clauses.class.as_ref())
+            let (of, named) = (key.column_type.pg_type.oid(), clauses.class.as_ref());
+            let found = self.catalog.class_of_stored_key(index.method(), of, named).ok()?;
+            self.catalog.oid_of_class(found.class).filter(|_| found.schema.is_some())
         });
-        let classes = classes.flat_map(|class| self.catalog.addresses(class.id).unwrap_or_default());
-        self.rows.add(own, Normal, classes.filter(|address| address.class == PG_OPCLASS));
+        self.rows.add(own, Normal, classes.map(|oid| Address::new(PG_OPCLASS, oid)));
     }
 
     fn constraints(&mut self) {

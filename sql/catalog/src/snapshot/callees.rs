@@ -99,9 +99,10 @@ impl CalleeCollector<'_> {
     }
 }
 
-/// Returns true for a function, an operator, or a text search configuration or dictionary.
+/// Returns true for a function, an operator, a user-defined operator class or family, or a text search configuration or
+/// dictionary.
 pub(crate) fn is_called(object: &Object) -> bool {
-    if object.kind.is_text_search() {
+    if object.kind.is_text_search() || (object.kind.is_class_or_family() && object.extension.is_none()) {
         return true;
     }
     matches!(object.kind, ObjectKind::Function | ObjectKind::Operator)

@@ -473,36 +473,6 @@ impl CatalogSnapshot {
     pub fn view(&self, schema: Option<&str>, name: &str) -> Option<&Object> {
         self.named(ObjectKind::View, self.schema_of_relation(schema, name)?, name)
     }
-    /// Looks up an extension's operator class, on the search path if `name` has no schema.
-    pub fn operator_class(&self, method: &str, name: &RelationName) -> Option<&Object> {
-        let is_here = |class: &Object| match &name.schema {
-            Some(schema) => *schema == class.schema,
-            None => self.searched.schemas().any(|schema| schema == class.schema),
-        };
-        self.of_kind(ObjectKind::OperatorClass)
-            .find(|class| class.name == name.name && class.access_method() == method && is_here(class))
-    }
-    /// Returns the operator class of an index key of the type `of`, if an extension has created it: the class that the
-    /// key names, or else the default class of `btree_gist` or of `ivfflat`.
-    pub fn class_of_key(&self, method: &str, of: u32, named: Option<&RelationName>) -> Option<&Object> {
-        if pg::extensions::access_method(method).is_some() {
-            // Only one extension has classes of this method, so no search path is needed. Release 0.1.0 has stored and
-            // dumped their names without a schema.
-            let name = named.map(|name| name.name.as_str()).or(pg::extensions::vector_index::default_class(method))?;
-            let mut classes = self.of_kind(ObjectKind::OperatorClass);
-            return classes.find(|class| class.name == name && class.access_method() == method);
-        }
-        if named.is_some() || method != "gist" || pg::exclusion::has_default_class(method, of) {
-            return self.operator_class(method, named?);
-        }
-        let classes = self.of_kind(ObjectKind::OperatorClass).filter(|class| class.access_method() == method);
-        let defaults = Vec::from_iter(classes.filter_map(|class| {
-            let declared = pg::exclusion::ExtensionClass::parse(class.statements.first()?)?;
-            declared.is_default.then_some((declared.input, class))
-        }));
-        let default_for = |input: u32| defaults.iter().find(|(own, _)| *own == input).map(|(_, class)| *class);
-        pg::exclusion::input_types(of).into_iter().find_map(default_for)
-    }
     /// Looks up a user-defined schema.
     pub fn schema(&self, name: &str) -> Option<&Object> {
         self.named(ObjectKind::Schema, name, name).filter(|schema| !schema.is_gone())

@@ -76,6 +76,9 @@ pub fn rows(snapshot: &CatalogSnapshot, name: &str) -> SqlResult<Option<SystemTa
     if KNOWN.contains(&name) {
         table.extend(all_rows(snapshot, &table, name)?);
     }
+    if name == "pg_operator" {
+        super::type_members::add_operators(snapshot, &mut table)?;
+    }
     if name == "pg_am" {
         let installed = snapshot.of_kind(ObjectKind::Extension).filter_map(|own| pg::extensions::named(&own.name));
         let row =
@@ -85,9 +88,9 @@ pub fn rows(snapshot: &CatalogSnapshot, name: &str) -> SqlResult<Option<SystemTa
     Ok(Some(table))
 }
 
-/// The kinds of objects that extensions are made of.
-const ROUTINES_AND_TYPES: [ObjectKind; 4] =
-    [ObjectKind::Function, ObjectKind::Type, ObjectKind::Operator, ObjectKind::OperatorClass];
+/// The kinds of objects that have rows in the tables about functions, types and operators.
+const ROUTINES_AND_TYPES: [ObjectKind; 5] =
+    [ObjectKind::Function, ObjectKind::Type, ObjectKind::Operator, ObjectKind::OperatorClass, ObjectKind::OperatorFamily];
 
 fn all_rows(snapshot: &CatalogSnapshot, table: &SystemTable, name: &str) -> SqlResult<pg::Rows> {
     let (mut groups, kinds) = (

@@ -80,7 +80,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
     }),
     ("pg_index_column_has_property", |names, a| {
         let index = names.any_index(&a[0]);
-        Ok(index.and_then(|index| index.column_property(a[1].as_i64()?, text(&a[2]))).map_or(Datum::Null, Datum::Bool))
+        Ok(index.and_then(|index| index.column_property(&names.0, a[1].as_i64()?, text(&a[2]))).map_or(Datum::Null, Datum::Bool))
     }),
     ("pg_index_has_property", |names, a| {
         Ok(names.any_index(&a[0]).and_then(|index| index.property(text(&a[1]))).map_or(Datum::Null, Datum::Bool))
@@ -123,8 +123,8 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_get_functiondef", |names, a| shown(&names.0, DefinitionFunction::Function, a)),
     ("pg_get_indexdef", |names, a| Ok(names.index_definition(&a[0], a.get(1), is_true(a.get(2))))),
     ("pg_get_partition_constraintdef", |names, a| {
-        let partition = names.table_of(&a[0]).and_then(|table| table.family.partition.as_ref());
-        Ok(partition.map_or(Datum::Null, |partition| Datum::text(names.0.without_aliases(&partition.constraint))))
+        let shown = names.table_of(&a[0]).map(|table| super::opclasses::partition_constraint(&names.0, table));
+        Ok(shown.transpose()?.flatten().map_or(Datum::Null, Datum::text))
     }),
     ("pg_get_partkeydef", |names, a| {
         let key = names.table_of(&a[0]).and_then(|table| table.family.partitioned_by.as_ref());
@@ -213,9 +213,7 @@ fn format_type(oid: &Datum, type_mod: &Datum) -> Datum {
     // -1, `character` is shown as `bpchar` and `bit` is quoted, because the plain names imply a length of 1.
     Datum::text(match (PgType::from_oid(oid), type_mod.as_i64().and_then(|value| i32::try_from(value).ok())) {
         _ if oid == 0 => "-".to_owned(),
-        (None, _) if let Some(own) = pg::relations::all().iter().find(|own| pg_type::row_type(own) == oid) => {
-            if own.schema == PG_CATALOG { own.name.to_owned() } else { format!("{}.{}", own.schema, own.name) }
-        }
+        (None, _) if let Some(name) = pg_type::system_type_name(oid) => name,
         (Some(known), None) => known.sql_name().to_owned(),
         (_, type_mod) => pg::io::shown_with(oid, type_mod.unwrap_or(NO_TYPE_MOD)),
     })
@@ -371,7 +369,8 @@ impl FunctionCatalog {
             (.., Some(view)) => (&view.schema, &view.name),
             _ => {
                 let system = pg::relations::all().iter().find(|known| Some(known.oid) == number(datum));
-                return system.is_some_and(|known| known.schema == PG_CATALOG || self.finds(known.schema));
+                return system.is_some_and(|known| known.schema == PG_CATALOG || self.finds(known.schema))
+                    || number(datum).and_then(super::system_indexes::find).is_some();
             }
         };
         self.finds(schema)
@@ -512,6 +511,9 @@ impl FunctionCatalog {
         if let Some(table) = self.key_of(datum, oids::primary_constraint) {
             return Datum::text(primary_key_definition(table));
         }
+        if let Some(definition) = number(datum).and_then(super::system_indexes::constraint_definition) {
+            return Datum::text(definition);
+        }
         let check = self
             .holder(datum)
             .and_then(|table| Some((table, table.checks.iter().find(|check| Some(check.id) == id_of(datum))?)));
@@ -561,8 +563,10 @@ impl FunctionCatalog {
                 primary_index_definition(table),
             ),
             (None, Some((table, index))) => {
-                (index.positions().map(|at| quoted(&table.columns[at].name)).collect(), index_definition(table, index))
+                let definition = self.0.with_visible_classes(index_definition(table, index));
+                (index.positions().map(|at| quoted(&table.columns[at].name)).collect(), definition)
             }
+            _ if let Some(index) = number(datum).and_then(super::system_indexes::find) => (index.column_names(), index.definition()),
             (None, None) => match self.expression_index(datum, pretty) {
                 Some(on_expressions) => on_expressions,
                 None => return Datum::Null,

@@ -1,7 +1,7 @@
 //! A common description of all kinds of indexes, for the system tables: primary keys, and plain, expression, partial
 //! and non-btree indexes. Pure logic, without I/O.
 
-use pg::{ObjectKind, ShownExpression, ShownIndex};
+use pg::{ShownExpression, ShownIndex};
 
 use crate::{
     CatalogSnapshot, TableDescriptor, analyzer_catalog,
@@ -50,7 +50,7 @@ pub struct Column {
 }
 
 impl Index<'_> {
-    fn method_name(&self) -> &str {
+    pub(super) fn method_name(&self) -> &str {
         self.on_expressions.map_or("btree", |index| index.method())
     }
 
@@ -61,8 +61,10 @@ impl Index<'_> {
 
     /// Implements `pg_index_column_has_property` for the column `number`, counted from 1. Returns `None` for an unknown
     /// column, and for a property that is unknown or does not apply (manual, table 9.71).
-    pub(super) fn column_property(&self, number: i64, property: &str) -> Option<bool> {
-        let key = self.columns.get(usize::try_from(number - 1).ok()?)?.key.as_ref();
+    pub(super) fn column_property(&self, snapshot: &CatalogSnapshot, number: i64, property: &str) -> Option<bool> {
+        let column = self.columns.get(usize::try_from(number - 1).ok()?)?;
+        let (key, of) = (column.key.as_ref(), column.column_type.pg_type.oid());
+        let class = key.and_then(|key| snapshot.class_of_stored_key(self.method_name(), of, key.class.as_ref()).ok());
         let is_method = |names: &[&str]| names.contains(&self.method_name());
         let is_ordered = is_method(&["btree"]);
         Some(match property.to_ascii_lowercase().as_str() {
@@ -71,7 +73,7 @@ impl Index<'_> {
             "nulls_first" => key?.nulls_first && is_ordered,
             "nulls_last" => !key?.nulls_first && is_ordered,
             "orderable" => key.is_some() && is_ordered,
-            "distance_orderable" => key.is_some() && is_method(&["hnsw", "ivfflat"]),
+            "distance_orderable" => class.is_some_and(|own| own.class.has_distance),
             "returnable" => is_ordered,
             "search_array" => key.map(|_| is_ordered)?,
             "search_nulls" => key.map(|_| is_method(&["btree", "gist", "spgist", "brin"]))?,
@@ -138,6 +140,7 @@ fn plain<'a>(table: &TableDescriptor, index: &'a IndexDescriptor) -> Index<'a> {
     let mut classes = table.annotations(AnnotationKind::OperatorClasses, index.id);
     let keys = index.columns.iter().map(|key| {
         let class = classes.next().filter(|name| !name.is_empty());
+        let class = class.and_then(|name| name.rsplit('.').next());
         let class = class.map(|name| RelationName { schema: None, name: name.to_owned() });
         column(table, key.at, Some(KeyClauses { class, descending: key.descending, nulls_first: key.nulls_first }))
     });
@@ -219,11 +222,7 @@ pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Expres
     let keys =
         Vec::from_iter(index.keys.iter().map(|key| (&key.expr, is_expression(&key.expr).then(|| value(&key.expr)))));
     let predicate = index.predicate.as_ref().map(value);
-    let classes = snapshot.of_kind(ObjectKind::OperatorClass).filter(|class| schemas.contains(&class.schema));
-    let definition = classes.fold(definition, |text, class| {
-        let name = quoted(&class.name);
-        text.replace(&format!(" {}.{name}", quoted(&class.schema)), &format!(" {name}"))
-    });
+    let definition = snapshot.with_visible_classes(definition);
     // Each partition's index has its own definition, so that of a partitioned table is shown with ONLY.
     let only = if table.family.partitioned_by.is_some() { "ONLY " } else { "" };
     let on = format!("INDEX {} ON ", quoted(&index.name));

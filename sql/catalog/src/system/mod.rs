@@ -12,7 +12,7 @@ mod cache;
 pub mod exclusions;
 pub mod functions;
 pub mod indexes;
-pub mod opclasses;
+mod opclasses;
 mod pg_attrdef;
 mod pg_attribute;
 mod pg_auth_members;
@@ -44,7 +44,9 @@ mod pg_trigger;
 mod pg_type;
 pub mod privilege_inquiry;
 pub mod privileges;
+mod system_indexes;
 pub mod table;
+mod type_members;
 pub mod user_objects;
 
 use std::sync::Arc;
@@ -100,6 +102,11 @@ pub fn table(snapshot: &Arc<CatalogSnapshot>, schema: &str, name: &str) -> SqlRe
             Some((_, rows)) => Some(rows(snapshot)?),
             None => builtin::rows(snapshot, name)?,
         };
+        match (&mut table, name) {
+            (Some(table), "pg_index") => table.extend(system_indexes::INDEXES.clone()),
+            (Some(table), "pg_constraint") => table.extend(system_indexes::CONSTRAINTS.clone()),
+            _ => {}
+        }
         table.iter_mut().for_each(|table| _ = privileges::fill(snapshot, name, table));
         Ok(table)
     })

@@ -1,4 +1,4 @@
-//! `pg_cast`: the built-in casts, those of range types, and those of CREATE CAST.
+//! `pg_cast`: the built-in casts, those of range types and of extensions, and those of CREATE CAST.
 
 use pg::{ObjectKind, Value};
 
@@ -12,5 +12,6 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             table.extend(vec![oids.map(Value::Oid).into_iter().chain(letters.map(Value::Char)).collect()]);
         }
     }
+    table.extend(super::type_members::casts(snapshot)?);
     Ok(table)
 }

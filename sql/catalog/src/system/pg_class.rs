@@ -156,7 +156,16 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
                 ..Relation::default()
             },
         );
-        rows.amend(&[("reltype", oid(pg_type::row_type(relation)))]);
+        let has_index = super::system_indexes::ALL.iter().any(|index| index.table.oid == relation.oid);
+        rows.amend(&[("reltype", oid(pg_type::row_type(relation))), ("relhasindex", truth(has_index))]);
+        if relation.schema == PG_CATALOG {
+            rows.amend(&[("relreplident", text("n"))]);
+        }
+    }
+    for index in super::system_indexes::ALL.iter() {
+        let (oid, name, columns) = (index.oid, index.name, index.columns().count());
+        let namespace = oids::namespace(PG_CATALOG).unwrap_or(0);
+        push_relation(&mut rows, &Relation { oid, name, namespace, kind: "i", method: oids::BTREE, columns, ..Relation::default() });
     }
     rows.into_rows()
 });

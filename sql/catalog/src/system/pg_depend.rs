@@ -12,5 +12,6 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         let row = [dependent, referenced].into_iter().flat_map(address).chain([Value::Char(kind.code() as u8)]);
         rows.extend(vec![row.collect()]);
     }
+    super::type_members::dependencies(snapshot)?.into_iter().for_each(|member| rows.extend(vec![row(member)]));
     Ok(rows)
 }

@@ -1,21 +1,65 @@
 //! `pg_type`: PostgreSQL's types, users' types, and the row type of each relation.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::LazyLock};
 
 use pg::{ObjectKind, Value, relations::SystemRelation};
 
 use super::{builtin, table::SystemTable};
-use crate::{CatalogSnapshot, analyzer_catalog, error::SqlResult, name::PG_CATALOG, oids};
+use crate::{CatalogSnapshot, analyzer_catalog, error::SqlResult, name::{INFORMATION_SCHEMA, PG_CATALOG}, oids};
 
 /// The base of the oids that FlareDB assigns to row types of system relations which the crate `pg` does not define.
 /// Such a row type's oid is this number plus the relation's oid.
 const FIRST_ROW_TYPE: u32 = 900_000;
 /// The oid of the row type `pg_class`.
 const CLASS_ROW: u32 = 83;
-/// The oid of the array type `pg_class[]`.
-const CLASS_ROWS: u32 = 273;
 /// `pg_type.oid` of `pg_statistic[]`, the type of `pg_statistic_ext_data.stxdexpr`.
 const STATISTIC_ROWS: u32 = 10_028;
+
+/// The distance from the oid of a [`SystemType`] to that of its array type.
+const ARRAY_OFFSET: u32 = 50_000;
+/// The domains of the information schema, each with its base type and type modifier.
+const STANDARD_DOMAINS: [(&str, u32, i32); 5] = [
+    ("cardinal_number", pg::oid::INT4, -1),
+    ("character_data", pg::oid::VARCHAR, -1),
+    ("sql_identifier", pg::oid::NAME, -1),
+    ("time_stamp", pg::oid::TIMESTAMPTZ, 2),
+    ("yes_or_no", pg::oid::VARCHAR, 7),
+];
+
+/// A built-in type that the crate `pg` does not list: the row type of a system relation, or a standard domain.
+struct SystemType {
+    oid: u32,
+    array: u32,
+    schema: &'static str,
+    name: &'static str,
+    /// The oid of the relation of a row type, otherwise 0.
+    relation: u32,
+    /// The base type and the type modifier of a domain.
+    base: Option<(u32, i32)>,
+}
+
+static SYSTEM_TYPES: LazyLock<Vec<SystemType>> = LazyLock::new(|| {
+    let new = |oid: u32, schema: &'static str, name: &'static str| {
+        let array = if name == "pg_statistic" { STATISTIC_ROWS } else { oid + ARRAY_OFFSET };
+        SystemType { oid, array, schema, name, relation: 0, base: None }
+    };
+    let relations = pg::relations::all().iter().filter(|own| row_type(own) >= FIRST_ROW_TYPE);
+    let rows = relations.map(|own| SystemType { relation: own.oid, ..new(row_type(own), own.schema, own.name) });
+    // No relation has one of the first oids.
+    let domains = (FIRST_ROW_TYPE..).zip(STANDARD_DOMAINS);
+    let domains = domains.map(|(oid, (name, base, type_mod))| SystemType { base: Some((base, type_mod)), ..new(oid, INFORMATION_SCHEMA, name) });
+    rows.chain(domains).collect()
+});
+
+/// Returns the name of the row type of a system relation, of a standard domain, or of an array of either.
+pub fn system_type_name(oid: u32) -> Option<String> {
+    let listed = SYSTEM_TYPES.iter().find(|own| own.oid == oid || own.array == oid);
+    let (schema, name, is_array) = listed.map(|own| (own.schema, own.name, own.array == oid)).or_else(|| {
+        pg::relations::all().iter().find(|own| row_type(own) == oid).map(|own| (own.schema, own.name, false))
+    })?;
+    let name = if schema == PG_CATALOG { name.to_owned() } else { format!("{schema}.{name}") };
+    Some(if is_array { name + "[]" } else { name })
+}
 
 /// Returns `pg_class.reltype`, the oid of the row type, for one of PostgreSQL's system relations.
 pub fn row_type(relation: &SystemRelation) -> u32 {
@@ -44,25 +88,39 @@ fn own_rows(table: &SystemTable) -> SqlResult<pg::Rows> {
     let later = rows.iter().filter(|row| number(&row[relation]) != 0).map(|row| number(&row[0]));
     let later = BTreeSet::from_iter(later.filter(|oid| !kept.contains(oid)));
     rows.retain(|row| !later.contains(&number(&row[0])) && !later.contains(&number(&row[element])));
-    let [Some(model), Some(mut of_rows)] =
-        [CLASS_ROW, CLASS_ROWS].map(|oid| rows.iter().find(|row| number(&row[0]) == oid).cloned())
-    else {
-        return Ok(rows);
-    };
-    for own in pg::relations::all().iter().filter(|own| row_type(own) >= FIRST_ROW_TYPE) {
-        let mut row = model.clone();
-        row[name] = Value::text(own.name);
+    let model = |rows: &pg::Rows, oid: u32| rows.iter().find(|row| number(&row[0]) == oid).cloned();
+    for own in SYSTEM_TYPES.iter() {
+        let element_model = model(&rows, own.base.map_or(CLASS_ROW, |(base, _)| base));
+        let array_model = element_model.as_ref().and_then(|row| model(&rows, number(&row[array])));
+        let Some((mut row, mut of_rows)) = element_model.zip(array_model) else { continue };
         let schema = oids::namespace(own.schema).unwrap_or(0);
-        for (at, oid) in [(0, row_type(own)), (namespace, schema), (relation, own.oid), (array, 0)] {
+        (row[name], of_rows[name]) = (Value::text(own.name), Value::Text(format!("_{}", own.name)));
+        for (at, oid) in [(0, own.oid), (namespace, schema), (relation, own.relation), (array, own.array)] {
             row[at] = Value::Oid(oid);
         }
-        if own.name == "pg_statistic" {
-            (of_rows[0], of_rows[name], of_rows[element]) =
-                (Value::Oid(STATISTIC_ROWS), Value::text("_pg_statistic"), row[0].clone());
-            row[array] = of_rows[0].clone();
+        for (at, oid) in [(0, own.array), (namespace, schema), (element, own.oid)] {
+            of_rows[at] = Value::Oid(oid);
         }
-        rows.push(row);
+        if let Some(base) = own.base {
+            make_domain(table, [&mut row, &mut of_rows], base);
+        }
+        rows.extend([row, of_rows]);
     }
-    rows.push(of_rows);
     Ok(rows)
+}
+
+/// Turns copies of the rows of a base type and of its array type into those of a domain and of its array type.
+fn make_domain(table: &SystemTable, [row, of_rows]: [&mut Vec<Value>; 2], (base, type_mod): (u32, i32)) {
+    const DOMAIN_IN: u32 = 2597;
+    const DOMAIN_RECEIVE: u32 = 2598;
+    let place = |column: &str| table.place(column).unwrap_or(0);
+    let collation = if row[place("typcollation")] == Value::Oid(0) { 0 } else { pg::collation::C };
+    for (column, oid) in [("typmodin", 0), ("typmodout", 0), ("typcollation", collation)] {
+        (row[place(column)], of_rows[place(column)]) = (Value::Oid(oid), Value::Oid(oid));
+    }
+    let own = [("typinput", DOMAIN_IN), ("typreceive", DOMAIN_RECEIVE), ("typbasetype", base), ("typelem", 0), ("typsubscript", 0)];
+    own.into_iter().for_each(|(column, oid)| row[place(column)] = Value::Oid(oid));
+    row[place("typtype")] = Value::Char(b'd');
+    row[place("typispreferred")] = Value::Bool(false);
+    row[place("typtypmod")] = Value::Int4(type_mod);
 }

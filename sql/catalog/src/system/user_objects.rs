@@ -104,7 +104,7 @@ pub fn views(snapshot: &CatalogSnapshot) -> SqlResult<Vec<View<'_>>> {
     let schemas = Vec::from_iter(snapshot.searched().schemas().map(str::to_owned));
     let views = each(snapshot, ObjectKind::View, |names, object| {
         let collated = names.view_collations(object.id, &pg::SessionSnapshot::without_path()).unwrap_or_default();
-        let mut columns = names.columns_of_view(object.id);
+        let mut columns = names.shown_columns_of_view(object.id);
         columns.iter_mut().zip(&collated).for_each(|((.., type_mod), own)| *type_mod = own.type_mod.max(*type_mod));
         Ok(View {
             object,

@@ -46,12 +46,14 @@ impl Operator for SystemScanState {
     fn next(&mut self, node: NodeRef<SystemScan>, execution: &mut Execution) -> SqlResult<bool> {
         let Some(table) = &self.table else { return Ok(false) };
         for at in self.rest.by_ref() {
-            let row = &table.rows()[self.found.as_ref().map_or(at, |found| found[at])];
+            let at = self.found.as_ref().map_or(at, |found| found[at]);
+            let row = &table.rows()[at];
             for ((register, name), place) in node.columns.iter().zip(&self.places) {
                 match (place.map(|place| &row[place]), &mut execution.state.registers[register.index()]) {
                     (Some(Value::Text(text)), Value::Text(old)) => old.clone_from(text),
                     (Some(value), out) => *out = value.clone(),
                     (None, out) if name == "tableoid" => *out = Value::Oid(oid_of(&node.relation)),
+                    (None, out) if name == "ctid" => *out = tuple_id(at),
                     (None, out) => *out = Value::Null,
                 }
             }
@@ -63,6 +65,11 @@ impl Operator for SystemScanState {
         }
         Ok(false)
     }
+}
+
+/// Returns the `ctid` of the row at position `at`, as if each block had 256 rows.
+fn tuple_id(at: usize) -> Value {
+    Value::Int8((((at / 256) << 16) | (at % 256 + 1)) as i64)
 }
 
 fn oid_of(relation: &SystemRelation) -> u32 {

@@ -328,6 +328,7 @@ impl Statement {
             privileges::check_schemas(&query, authorship, runtime, &*authority)?;
             row_security::apply(&mut query, runtime, names, &*authority, authorship)?;
             refusal = privileges::check(&query, names, &*authority).err();
+            each_query(&mut query, &mut crate::functions::partition_classes::check_calls);
         }
         query.perms.clear();
         base_type::retype(&mut query, names.catalog(), declared);
@@ -353,6 +354,7 @@ impl Statement {
         system::settle_table_oids(&mut query);
         let statement = Statement { query, names, refusal, collations };
         statement.check()?;
+        statement.check_xmax_uses()?;
         Ok(statement)
     }
 

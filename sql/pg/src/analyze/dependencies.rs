@@ -5,7 +5,8 @@ pub use rupg_catalog::{
     DepKind as DependencyKind, PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE,
     PG_OPCLASS, PG_OPERATOR, PG_OPFAMILY, PG_PROC, PG_REWRITE, PG_TRIGGER, PG_TS_DICT, PG_TYPE,
 };
-use rupg_catalog::{PG_CAST, PG_STATISTIC_EXT, PG_TS_CONFIG, PG_TS_TEMPLATE};
+pub use rupg_catalog::PG_CAST;
+use rupg_catalog::{PG_AMOP, PG_AMPROC, PG_STATISTIC_EXT, PG_TS_CONFIG, PG_TS_TEMPLATE};
 use rupg_common::{Error, Result};
 use rupg_sql::nodes::{DropBehavior, Node, ObjectType};
 use rupg_types::{Value, oid};
@@ -199,8 +200,8 @@ impl AnalyzerCatalog {
         Ok((named, notices))
     }
 
-    /// Returns a copy of this catalog without `part`: an operator, a composite type's attribute or a domain's
-    /// constraint.
+    /// Returns a copy of this catalog without `part`: an operator, a member of an operator family, a composite
+    /// type's attribute or a domain's constraint.
     pub fn without(&self, part: Address) -> Result<AnalyzerCatalog> {
         let (mut names, mut catalog) = (self.clone(), Catalog::clone(self.catalog()));
         let gone =
@@ -242,6 +243,7 @@ impl AnalyzerCatalog {
             PG_CAST | PG_STATISTIC_EXT | PG_TS_CONFIG | PG_TS_DICT | PG_TS_TEMPLATE => {
                 self.described_generated(address, schemas)?
             }
+            PG_OPCLASS | PG_OPFAMILY | PG_AMOP | PG_AMPROC => self.described_generated(address, schemas)?,
             PG_COLLATION => format!("collation {}", self.shown_collation(address.oid, schemas)),
             PG_PROC => format!("function {}", name()?),
             PG_OPERATOR => format!("operator {}", name()?),

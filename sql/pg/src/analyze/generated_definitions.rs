@@ -1,8 +1,8 @@
 //! The objects whose stored statements are generated from the analyser's catalog, not kept as the user wrote them:
-//! casts, statistics objects, and text search configurations and dictionaries.
+//! casts, statistics objects, operator classes and families, and text search configurations and dictionaries.
 
 use rupg_analyze::Env;
-use rupg_catalog::{Catalog, PG_CAST, PG_STATISTIC_EXT, PG_TS_CONFIG, PG_TS_DICT};
+use rupg_catalog::{Catalog, PG_CAST, PG_OPCLASS, PG_OPFAMILY, PG_STATISTIC_EXT, PG_TS_CONFIG, PG_TS_DICT};
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::Node;
 use rupg_types::Value;
@@ -33,7 +33,7 @@ impl ObjectKind {
 
     /// Returns true if the stored statements of such an object are generated from the catalog after each change.
     pub fn has_generated_definition(self) -> bool {
-        self.is_text_search() || matches!(self, ObjectKind::Cast | ObjectKind::Statistics)
+        self.is_text_search() || self.is_class_or_family() || matches!(self, ObjectKind::Cast | ObjectKind::Statistics)
     }
 }
 
@@ -56,7 +56,7 @@ impl AnalyzerCatalog {
         if matches!(&parsed.node, Node::CreateStatsStmt(create) if create.defnames.is_empty()) {
             return Err(Error::new(SqlState::SYNTAX_ERROR, "CREATE STATISTICS requires a name"));
         }
-        if self.run_text_search_statement(&parsed.node, facts)? {
+        if self.run_text_search_statement(&parsed.node, facts)? || self.comment_on_class_or_family(&parsed.node, facts)? {
             return Ok(Some(Vec::new()));
         }
         self.run_cast_statement(&parsed.node, facts)
@@ -83,6 +83,7 @@ impl AnalyzerCatalog {
         let name = qualified(&object.schema, &object.name);
         match object.kind {
             ObjectKind::Cast => self.cast_statement(id).map(|text| vec![text]).ok_or_else(gone),
+            ObjectKind::OperatorClass | ObjectKind::OperatorFamily => self.class_or_family_statements(id).ok_or_else(gone),
             ObjectKind::Statistics => {
                 let create = self.inquire(STATISTICS_DEFINITION, &[Value::Oid(oid)], &[])?;
                 let target = self.catalog().stat_ext(oid).and_then(|row| row.target);
@@ -125,6 +126,7 @@ impl AnalyzerCatalog {
             PG_CAST => {
                 return self.cast_type_names(id, &[]).map(|(source, target)| format!("CAST ({source} AS {target})"));
             }
+            PG_OPCLASS | PG_OPFAMILY => return self.class_or_family_name(address.oid),
             PG_STATISTIC_EXT => "STATISTICS",
             PG_TS_CONFIG => "TEXT SEARCH CONFIGURATION",
             PG_TS_DICT => "TEXT SEARCH DICTIONARY",
@@ -143,10 +145,13 @@ impl AnalyzerCatalog {
         self.inquire(DESCRIBE_OBJECT, &arguments, schemas).ok()?.as_str().map(str::to_owned)
     }
 
-    /// Resolves the name of a statistics object or a text search object. Returns `None` for any other class.
+    /// Resolves the name of one of these objects, except a cast. Returns `None` for any other class.
     pub(crate) fn find_generated(&self, class: Class, name: &Node, facts: &SessionSnapshot) -> Option<Result<u32>> {
         if let Some(class) = text_search::class_of(class.object_type()) {
             return Some(self.find_text_search(class, Some(name), facts));
+        }
+        if let Some(found) = self.altered_class_or_family((class.object_type(), name), facts) {
+            return Some(found.map(|object| object.oid));
         }
         let (Class::Statistics, Node::List(parts)) = (class, name) else { return None };
         let ((schema, name), runtime) = (name_of(parts), Runtime::naming(facts, self));

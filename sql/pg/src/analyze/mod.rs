@@ -13,6 +13,8 @@ pub mod dependencies;
 pub mod fold;
 pub(crate) mod generated_definitions;
 pub mod objects;
+pub mod operator_classes;
+mod partition_keys;
 pub(crate) mod privileges;
 pub mod qualifiers;
 mod renamed_labels;

@@ -63,8 +63,10 @@ pub enum ObjectKind {
     Query,
     /// A condition of a row security policy, stored as an internal view that users do not see.
     Condition,
-    /// An operator class, with its family.
+    /// An operator class. That of an extension includes its family.
     OperatorClass,
+    /// A user-defined operator family.
+    OperatorFamily,
     /// An extension. Its members are separate objects.
     Extension,
     /// A COMMENT ON something that has no `ObjectKind`, such as a table or a column. FlareDB stores such a comment as
@@ -138,7 +140,9 @@ fn entries(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<Entry>> {
         add(trigger.oid, Entry::Trigger(trigger.clone()));
     });
     catalog.rules().filter(|rule| rule.event != VIEWS).for_each(|rule| add(rule.oid, Entry::Rule(rule.clone())));
-    catalog.opclasses().for_each(|class| add(class.oid, Entry::Other(class.name.clone())));
+    catalog.opclasses().for_each(|class| add(class.oid, Entry::Other(format!("{class:?}"))));
+    catalog.opfamilies().for_each(|family| add(family.oid, Entry::Other(format!("{family:?}"))));
+    catalog.aggregates().for_each(|aggregate| add(aggregate.function, Entry::Other(format!("{aggregate:?}"))));
     let of_domains = catalog.constraints().filter(|constraint| constraint.domain != 0);
     of_domains.for_each(|constraint| add(constraint.domain, Entry::Other(constraint.name.clone())));
     for (of, text) in catalog.descriptions() {
@@ -528,7 +532,7 @@ impl AnalyzerCatalog {
         if let Some(collation) = self.collation_object(id) {
             return Some(collation);
         }
-        seen(self.catalog(), id)
+        self.class_or_family(id).or_else(|| seen(self.catalog(), id))
     }
 
     /// Adds the objects whose definitions are generated to the result of [`entries`].

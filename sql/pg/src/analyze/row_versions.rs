@@ -12,6 +12,8 @@ use crate::{
 
 /// `pg_attribute.attnum` of `xmin`.
 const XMIN: i16 = -2;
+/// `pg_attribute.attnum` of `xmax`.
+const XMAX: i16 = -4;
 /// The C names of the functions that return transaction ids, or take one for its age.
 const TRANSACTION_FUNCTIONS: [&str; 4] =
     ["xid_age", "pg_current_xact_id", "pg_current_xact_id_if_assigned", "pg_current_snapshot"];
@@ -51,14 +53,29 @@ fn orders_by_xmin(query: &Query) -> bool {
 impl Statement {
     /// Returns whether the statement reads `xmin` of a table other than a system table.
     pub fn reads_xmin(&self) -> bool {
+        self.reads_system_column(XMIN)
+    }
+
+    /// Fails with 0A000 if the statement reads a table's `xmax`, and asks for transaction ids to compare it with.
+    pub(crate) fn check_xmax_uses(&self) -> Result<()> {
+        let mut called = self.query.funcs.iter().filter_map(|oid| tree::function(*oid));
+        match called.find(|function| TRANSACTION_FUNCTIONS.contains(&function.body)) {
+            Some(function) if self.reads_system_column(XMAX) => {
+                Err(not_yet(&format!("xmax of a table together with {}()", function.name)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn reads_system_column(&self, attnum: i16) -> bool {
         let mut is_read = false;
         visit(&self.query, &mut |query| {
             let is_system = |var: &Var| {
                 let relation = query.relations.get(var.relation).filter(|_| var.levels_up == 0);
                 relation.is_some_and(|own| own.subquery.is_some() || (own.oid != 0 && oids::is_system(own.oid)))
             };
-            let is_stored_xmin = |var: &Var| var.attnum == XMIN && !is_system(var);
-            is_read |= query.exprs().into_iter().any(|expr| has_column(expr, is_stored_xmin));
+            let is_stored = |var: &Var| var.attnum == attnum && !is_system(var);
+            is_read |= query.exprs().into_iter().any(|expr| has_column(expr, is_stored));
         });
         is_read
     }

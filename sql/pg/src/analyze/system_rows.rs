@@ -4,17 +4,75 @@ use std::sync::Arc;
 
 use rupg_common::Result;
 
-use rupg_types::Value;
+use rupg_types::{ArrayDim, Value};
 
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     catalog::types,
     compat::pg15::{later_function, later_type},
-    extensions::base_type,
+    extensions::{
+        base_type,
+        base_type::members::{self, TypeCast, TypeOperator},
+    },
     parse::parsed::parse,
     query::statement::Rows,
     runtime::Runtime,
+    values::index_classes::is_builtin_default,
 };
+
+/// The `pg_proc.oid` of `gen_random_uuid`, which PostgreSQL 15 declares LEAKPROOF.
+const RANDOM_UUID: u32 = 3432;
+/// The oids of the operator families of the type `oid8`, which PostgreSQL 15 lacks.
+const LATER_FAMILIES: [u32; 2] = [6459, 6460];
+/// The hash functions that later versions have added, each with the one that PostgreSQL 15 has in its place.
+const EARLIER_HASH_FUNCTIONS: [(u32, u32); 14] = [
+    (6413, 456),
+    (6414, 772),
+    (6415, 450),
+    (6416, 425),
+    (6417, 454),
+    (6418, 446),
+    (6419, 450),
+    (6420, 425),
+    (6421, 949),
+    (6422, 442),
+    (6423, 450),
+    (6424, 425),
+    (6425, 2039),
+    (6426, 3411),
+];
+
+impl AnalyzerCatalog {
+    /// Returns the operators and the casts that come with the extension-defined types in this catalog.
+    pub fn type_members(&self) -> (Vec<TypeOperator>, Vec<TypeCast>) {
+        (members::operators(self.catalog()), members::casts(self.catalog()))
+    }
+}
+
+/// Changes a value of a system table's column to that of PostgreSQL 15. `oid` is that of its row. Returns false if
+/// PostgreSQL 15 has no such row.
+fn correct(column: &str, oid: u32, value: &mut Value) -> bool {
+    let is_later = value.as_oid().is_some_and(later_function);
+    match (column, &mut *value) {
+        ("proleakproof", _) if oid == RANDOM_UUID => *value = Value::Bool(true),
+        // An `oidvector` has one dimension even if it is empty.
+        ("proargtypes", Value::Array(types)) if types.dims.is_empty() => types.dims.push(ArrayDim { len: 0, lower: 0 }),
+        ("opcdefault", Value::Bool(is_default)) => {
+            let mut classes = rupg_pgcatalog::builtin::opclasses().iter();
+            *is_default = classes.find(|class| class.oid == oid).map_or(*is_default, is_builtin_default);
+        }
+        ("opfname", _) => return !LATER_FAMILIES.contains(&oid),
+        ("aggfnoid", _) => return !is_later,
+        ("amproc", Value::Oid(function)) if is_later => {
+            let earlier = EARLIER_HASH_FUNCTIONS.iter().find(|(later, _)| later == function);
+            let Some((_, earlier)) = earlier else { return false };
+            *function = *earlier;
+        }
+        ("prosupport" | "aggcombinefn" | "aggserialfn" | "aggdeserialfn", _) if is_later => *value = Value::Oid(0),
+        _ => {}
+    }
+    true
+}
 
 /// Returns the given `columns` of the system table `table`, as the rupg library computes its rows for the catalog
 /// `names`. Returns `None` if rupg has no such table.
@@ -40,6 +98,9 @@ pub fn of(names: &Arc<AnalyzerCatalog>, table: &str, columns: &[(&str, u32)], of
     let mut rows = rupg_exec::prepare(query, &runtime)?.run(&[], &runtime)?;
     rows.retain_mut(|row| {
         let oid = row.pop().and_then(|oid| oid.as_oid()).unwrap_or(0);
+        if !columns.iter().zip(row.iter_mut()).all(|((name, _), value)| correct(name, oid, value)) {
+            return false;
+        }
         match table {
             "pg_proc" => !later_function(oid),
             "pg_type" => {

@@ -94,7 +94,9 @@ impl AnalyzerCatalog {
         let catalog = self.catalog_mut();
         catalog.set_next_oid(oid_of(id));
         if by.is_some() || columns.iter().any(|column| column.generated.is_some()) {
-            let definition = self.definition((schema, name), columns, by);
+            self.add_aliases(by.unwrap_or_default())?;
+            let key = by.map(|by| self.with_schemas_of_classes(by));
+            let definition = self.definition((schema, name), columns, key.as_deref());
             // The rupg library can keep a collation of the partition key only if no order but that of bytes is in play.
             let is_collated = self.collations.default.collator.is_some()
                 || self
@@ -113,7 +115,9 @@ impl AnalyzerCatalog {
         self.forget_types();
         self.note(namespace, schema, name)?;
         let table = qualified(schema, name);
+        let own_key = self.use_builtin_classes(oid_of(id))?;
         self.add_uniques(&table, columns, uniques)?;
+        own_key.map_or(Ok(()), |key| self.catalog_mut().set_partition_key(oid_of(id), key))?;
         self.catalog_mut().set_next_oid(others);
         for column in columns {
             if let Some(default) = &column.default {

@@ -104,10 +104,19 @@ pub fn renumber(text: &str, new_id: impl Fn(u32) -> u32) -> String {
     )
 }
 
-/// Prepares a stored SQL text for display. Removes the `/*pg_object_<id>*/` comments, and replaces each
-/// `pg_object_<id>.` with `qualifier(id)`: the object's real schema and a dot, or an empty string.
+/// Replaces each `pg_object_<id>.` for which `real_schema` returns the name of a schema with that name.
+pub(crate) fn resolve(text: &str, real_schema: impl Fn(u32) -> Option<String>) -> String {
+    replace(text, |old| match real_schema(old.id).filter(|_| !old.is_marker) {
+        Some(schema) => format!("{}.", crate::parse::parsed::quoted(&schema)),
+        None => text[old.range.clone()].to_owned(),
+    })
+}
+
+/// Prepares a stored SQL text for display. Restores its user-defined casts, removes the `/*pg_object_<id>*/` comments,
+/// and replaces each `pg_object_<id>.` with `qualifier(id)`: the object's real schema and a dot, or nothing.
 pub fn remove(text: &str, qualifier: impl Fn(u32) -> String) -> String {
-    replace(text, |old| if old.is_marker { String::new() } else { qualifier(old.id) })
+    let text = crate::parse::cast_marks::unmarked(text, crate::parse::collate::Parentheses::None);
+    replace(&text, |old| if old.is_marker { String::new() } else { qualifier(old.id) })
 }
 
 /// Appends the `/*pg_object_<id>*/` comments of the stored SQL `original` to `text`, its deparsed form. Deparsing loses

@@ -148,6 +148,9 @@ impl AnalyzerCatalog {
         for (oid, namespace) in self.catalog.operators().filter_map(|operator| alias(operator.oid)) {
             names.catalog_mut().alter_operator(oid, |operator| operator.namespace = namespace)?;
         }
+        for (oid, namespace) in self.catalog.opclasses().filter_map(|class| alias(class.oid)) {
+            names.catalog_mut().alter_opclass(oid, |class| class.namespace = namespace);
+        }
         names.collations.shows_ids = true;
         names.forget_types();
         Ok(names)

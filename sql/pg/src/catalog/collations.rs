@@ -146,8 +146,11 @@ impl AnalyzerCatalog {
         collate::with_names(text, |name| Ok(new.pinned_collation(self.find_collation(name, schemas)?.oid)))
     }
 
-    /// Turns the markers in a deparsed text into COLLATE clauses, for a reader with the search path `schemas`.
+    /// Turns the markers in a deparsed text into COLLATE clauses, for a reader with the search path `schemas`. Unless the
+    /// text is to be stored, it also gets its user-defined casts back.
     pub(crate) fn with_collate_clauses(&self, text: &str, parentheses: Parentheses, schemas: &[String]) -> String {
+        let with_casts = (!self.collations.shows_ids).then(|| crate::parse::cast_marks::unmarked(text, parentheses));
+        let text = with_casts.as_deref().unwrap_or(text);
         collate::unmarked(text, parentheses, &|name| match self.find_collation(&collate::name_parts(name), schemas) {
             Ok(found) if self.collations.shows_ids => self.pinned_collation(found.oid),
             Ok(found) => self.shown_collation(found.oid, schemas),

@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 
 use rupg_analyze::types::element;
-use rupg_common::Result;
+use rupg_common::{Error, Result};
 use rupg_func::{Call, Session, base_type};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Array, Value, oid};
@@ -13,6 +13,35 @@ use rupg_types::{Array, Value, oid};
 pub(crate) fn hash(mut key: Vec<(u32, Value)>) -> Result<u64> {
     key.iter_mut().for_each(|(of, value)| *of = hashed_type(*of, value));
     rupg_func::partition_hash(&key)
+}
+
+/// Hashes the partition key of a row, like [`hash`]. A column of the type `record`, which no real key has, is a pair of
+/// a value and the hash that a user-defined operator class has computed for it.
+pub(crate) fn hash_of_row(key: impl Iterator<Item = (u32, Value)>) -> Result<u64> {
+    let mut hash = 0;
+    for (of, value) in key {
+        let own = match value {
+            Value::Null => continue,
+            Value::Record(pair) if of == oid::RECORD => match &pair.values[..] {
+                [value, hash] if !value.is_null() => computed_hash(hash)?,
+                _ => continue,
+            },
+            value => hash_of_value(of, value)?,
+        };
+        hash = rupg_func::hash_combine64(hash, own);
+    }
+    Ok(hash)
+}
+
+/// Hashes one non-NULL column of a partition key as the default operator class of its type does.
+pub(crate) fn hash_of_value(of: u32, mut value: Value) -> Result<u64> {
+    let of = hashed_type(of, &mut value);
+    rupg_func::extended_hash(of, &value, rupg_func::HASH_PARTITION_SEED)
+}
+
+/// Converts the result of a user's hash function. Fails with XX000 for NULL, as PostgreSQL does.
+pub(crate) fn computed_hash(result: &Value) -> Result<u64> {
+    result.as_i64().map(i64::cast_unsigned).ok_or_else(|| Error::internal("a hash function returned NULL"))
 }
 
 /// Returns the type to hash a value as: `oid` for an enum, and the base type for a domain. The field types of nested

@@ -29,6 +29,8 @@ pub enum Class {
     Index,
     Sequence,
     Operator,
+    OperatorClass,
+    OperatorFamily,
     Aggregate,
     Function,
     Procedure,
@@ -47,13 +49,15 @@ pub enum Class {
 }
 
 /// Each class with its grammar object type and the command tag of its ALTER, in the order of `Class`.
-const CLASSES: [(Class, ObjectType, &str); 21] = [
+const CLASSES: [(Class, ObjectType, &str); 23] = [
     (Class::View, ObjectType::OBJECT_VIEW, "ALTER VIEW"),
     (Class::MaterializedView, ObjectType::OBJECT_MATVIEW, "ALTER MATERIALIZED VIEW"),
     (Class::Table, ObjectType::OBJECT_TABLE, "ALTER TABLE"),
     (Class::Index, ObjectType::OBJECT_INDEX, "ALTER INDEX"),
     (Class::Sequence, ObjectType::OBJECT_SEQUENCE, "ALTER SEQUENCE"),
     (Class::Operator, ObjectType::OBJECT_OPERATOR, "ALTER OPERATOR"),
+    (Class::OperatorClass, ObjectType::OBJECT_OPCLASS, "ALTER OPERATOR CLASS"),
+    (Class::OperatorFamily, ObjectType::OBJECT_OPFAMILY, "ALTER OPERATOR FAMILY"),
     (Class::Aggregate, ObjectType::OBJECT_AGGREGATE, "ALTER AGGREGATE"),
     (Class::Function, ObjectType::OBJECT_FUNCTION, "ALTER FUNCTION"),
     (Class::Procedure, ObjectType::OBJECT_PROCEDURE, "ALTER PROCEDURE"),

@@ -336,6 +336,18 @@ impl AnalyzerCatalog {
         columns.map(|column| (column.name.clone(), column.ty, column.typmod)).collect()
     }
 
+    /// Like [`Self::columns_of_view`], with `citext` where the analyser has chosen `text` and queries get `citext`.
+    pub fn shown_columns_of_view(&self, id: u32) -> Vec<(String, u32, i32)> {
+        let (mut columns, facts) = (self.columns_of_view(id), SessionSnapshot::without_path());
+        if crate::extensions::base_type::has_text(self.catalog())
+            && let Ok(Some(mut query)) = view_query(&Runtime::naming(&facts, self), oids::oid_of_relation(id))
+        {
+            crate::extensions::base_type::retype(&mut query, self.catalog(), None);
+            columns.iter_mut().zip(&query.targets).for_each(|((_, of, _), target)| *of = target.expr.ty);
+        }
+        columns
+    }
+
     /// Name, type and type modifier of each attribute of a composite type; `None` for another object.
     pub fn columns_of_composite(&self, id: u32) -> Option<Vec<(String, u32, i32)>> {
         let room = oids::of_object(id);

@@ -242,7 +242,7 @@ fn receive_bits(bytes: &[u8]) -> Result<Vec<bool>> {
 }
 
 /// Returns the name of an access method's default operator class, which is for the type `vector`.
-pub fn default_class(method: &str) -> Option<&'static str> {
+fn default_class(method: &str) -> Option<&'static str> {
     (method == "ivfflat").then_some("vector_l2_ops")
 }
 

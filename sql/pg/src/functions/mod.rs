@@ -12,6 +12,7 @@ pub mod interrupt;
 pub(crate) mod json_rows;
 pub mod operators;
 pub mod overrides;
+pub(crate) mod partition_classes;
 pub mod partition_tree;
 pub(crate) mod record_image;
 pub(crate) mod sizes;

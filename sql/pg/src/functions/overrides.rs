@@ -19,17 +19,17 @@ use rupg_types::{
 use crate::{
     AnalyzerCatalog, Host, SqlState,
     catalog::bivariate,
-    compat::{column_definitions, nested_domains, partition_keys, pg15, text_search},
+    compat::{column_definitions, nested_domains, pg15, text_search},
     extensions,
     functions::{
         check_table, collations,
         collations::Cases,
         information_schema, json_rows,
         json_rows::{FORMS, Signature},
-        partition_tree, sizes,
+        partition_classes, partition_tree, sizes,
     },
     oids::OWN_FUNCTIONS,
-    parse::{json_subscripts, number_syntax, regex_locale, walk},
+    parse::{cast_marks, json_subscripts, number_syntax, regex_locale, walk},
 };
 
 /// The oid of an internal schema that is searched before `pg_catalog`. Some of FlareDB's versions of built-in functions
@@ -132,7 +132,14 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (1181, Implementation::Called(|_, _| Ok(Value::Int4(0)))),
     (CURRENT_SCHEMA, Implementation::Called(|call, _| Ok(current_schema(call.session)))),
     (1403, Implementation::Called(current_schemas)),
-    (5028, Implementation::Called(in_hash_partition)),
+    (cast_marks::OPERAND_OID, Implementation::Called(|_, given| Ok(given.first().cloned().unwrap_or(Value::Null)))),
+    (cast_marks::RESULT_OID, Implementation::Called(|_, given| Ok(given.first().cloned().unwrap_or(Value::Null)))),
+    (partition_classes::SATISFIES, Implementation::Called(partition_classes::satisfies)),
+    (partition_classes::CHECKED, Implementation::Called(|call, given| partition_classes::checked(call, given, false))),
+    (
+        partition_classes::CHECKED_VARIADIC,
+        Implementation::Called(|call, given| partition_classes::checked(call, given, true)),
+    ),
     (320, Implementation::Pg15(pg15::width_bucket)),
     (2170, Implementation::Pg15(pg15::width_bucket)),
     (1738, Implementation::Pg15(pg15::power)),
@@ -372,6 +379,8 @@ pub(crate) fn register() {
             json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT),
         ));
         builtin::add_system_proc(super::current_of::row(OWN_FUNCTIONS, HANDED_OUT));
+        cast_marks::rows(OWN_FUNCTIONS, HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
+        partition_classes::rows(HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
         super::column_size::stored_row(HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
         builtin::add_system_proc(ProcRow {
             oid: OWN_FUNCTIONS + MATCH_ARRAY,
@@ -412,6 +421,11 @@ fn replace_in_check(check: &mut Expr, domain: u32, names: &AnalyzerCatalog) {
 /// Redirects the calls of built-in functions in an expression to FlareDB's own versions, where it has them.
 pub(crate) fn replace_calls(expr: &mut Expr) {
     expr.each_mut(0, &mut |expr, _| {
+        while let ExprKind::Func(call) = &mut expr.kind
+            && [cast_marks::OPERAND_OID, cast_marks::RESULT_OID].contains(&call.oid.wrapping_sub(OWN_FUNCTIONS))
+        {
+            *expr = call.args.swap_remove(0);
+        }
         // FlareDB's version of `unnest` is needed only for an array of rows, which the rupg library's version fails to
         // expand into columns in FROM.
         let gives_rows = expr.ty == RECORD || builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
@@ -586,16 +600,6 @@ fn value(function: u32, arguments: &[Value], around: &CallEnvironment<'_>) -> Re
         | Implementation::Regression
         | Implementation::JsonRows(_) => Err(Error::internal("a function that runs elsewhere")),
     }
-}
-
-/// Implements `satisfies_hash_partition(parent, modulus, remainder, key …)`.
-fn in_hash_partition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let number = |at: usize| arguments.get(at).and_then(Value::as_i64).and_then(|number| u64::try_from(number).ok());
-    let (Some(modulus), Some(remainder)) = (number(1).filter(|modulus| *modulus > 0), number(2)) else {
-        return Ok(Value::Bool(false));
-    };
-    let key: Vec<(u32, Value)> = call.args.iter().copied().zip(arguments.iter().cloned()).skip(3).collect();
-    Ok(Value::Bool(partition_keys::hash(key)? % modulus == remainder))
 }
 
 /// Lower-cases the operands of ILIKE, for the rupg library's version of it, which knows only ASCII letters.

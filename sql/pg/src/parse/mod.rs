@@ -1,5 +1,6 @@
 //! Parsing with PostgreSQL's grammar, and the parsed forms of utility statements other than DDL.
 
+pub(crate) mod cast_marks;
 pub(crate) mod collate;
 pub mod copy;
 pub mod cursor;

@@ -11,11 +11,13 @@ use rupg_catalog::{PartitionBound, RangeDatum, RelKind, Relation};
 use rupg_common::{Error, Result};
 use rupg_sql::nodes::{Node, PartitionBoundSpec};
 
-use super::partition_bounds::PartitionBounds;
+use super::partition_bounds::{PartitionBounds, hash_functions};
 use crate::{
     AnalyzerCatalog, DefinitionFunction, SessionSnapshot,
+    catalog::{aliases, thread_types},
     collation::Collator,
-    oids::{id_of, oid_of},
+    functions::partition_classes::{hashed_pair, key_expressions, user_class},
+    oids::{id_of, object_of, oid_of},
     parse::parsed::{not_yet, parse, qualified},
     runtime::Runtime,
 };
@@ -102,7 +104,7 @@ impl AnalyzerCatalog {
     /// Returns the id and the partition constraint of each partition that `is_wanted` selects.
     pub fn partition_constraints(&self, is_wanted: impl Fn(u32) -> bool) -> Result<Vec<(u32, String)>> {
         let partitions = self.catalog().relations().filter(|relation| relation.partition_of.is_some());
-        let (mut found, names) = (Vec::new(), self.deparsing_aliases(None)?);
+        let (mut found, names) = (Vec::new(), self.with_builtin_keys()?.deparsing_aliases(None)?);
         for relation in partitions {
             let Some(id) = id_of(relation.oid).filter(|id| is_wanted(*id)) else { continue };
             let text = names.shown(DefinitionFunction::PartitionConstraint, relation.oid, (&[], false))?;
@@ -111,6 +113,42 @@ impl AnalyzerCatalog {
             found.push((id, text.unwrap_or_else(|| "true".to_owned())));
         }
         Ok(found)
+    }
+
+    /// Returns a copy of this catalog whose partition keys have the same effect without user-defined operator classes.
+    fn with_builtin_keys(&self) -> Result<AnalyzerCatalog> {
+        let (mut names, catalog) = (self.clone(), self.catalog());
+        for (table, key) in catalog.relations().filter_map(|table| Some((table, table.partition_key.as_ref()?))) {
+            if key.classes.iter().all(|class| user_class(catalog, *class).is_none()) {
+                continue;
+            }
+            thread_types::include(self.types());
+            let (functions, mut key, mut exprs) = (hash_functions(catalog, key)?, key.clone(), Vec::new());
+            if functions.iter().all(Option::is_none) {
+                names.use_builtin_classes(table.oid)?;
+                continue;
+            }
+            for ((expr, function), column) in key_expressions(table)?.into_iter().zip(functions).zip(&mut key.attrs) {
+                if let Some(function) = function {
+                    object_of(function).map_or(Ok(()), |id| names.add_aliases(&aliases::marker(id)))?;
+                    exprs.push(hashed_pair(expr, function));
+                    *column = 0;
+                } else if *column == 0 {
+                    exprs.push(expr);
+                }
+            }
+            key.exprs = Some(node::write_list(&exprs)?);
+            names.catalog_mut().set_partition_key(table.oid, key)?;
+        }
+        Ok(names)
+    }
+
+    /// Returns the constraint of a partition as `pg_get_partition_constraintdef` shows it under the search path
+    /// `schemas`, without the calls that user-defined operator classes add to the stored one.
+    pub fn shown_partition_constraint(&self, id: u32, schemas: &[String]) -> Result<Option<String>> {
+        let mut names = self.clone();
+        self.catalog().relations().try_for_each(|table| names.use_builtin_classes(table.oid).map(drop))?;
+        names.shown(DefinitionFunction::PartitionConstraint, oid_of(id), (schemas, false))
     }
 
     /// Returns the oids of the tables that hold the rows of table `oid`. For a partitioned table, these are its leaf

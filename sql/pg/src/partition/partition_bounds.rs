@@ -2,8 +2,8 @@
 
 use std::{borrow::Cow, cmp::Ordering};
 
-use rupg_analyze::{Expr, ExprKind, Var, node};
-use rupg_catalog::{FIRST_NORMAL_OID, PartitionBound, RangeDatum};
+use rupg_analyze::{Expr, node};
+use rupg_catalog::{Catalog, FIRST_NORMAL_OID, PartStrategy, PartitionBound, PartitionKey, RangeDatum};
 use rupg_common::{Error, Result};
 use rupg_types::{Value, oid};
 
@@ -16,7 +16,7 @@ use crate::{
     functions::{
         collations,
         operators::{Strategy, order_class},
-        overrides,
+        overrides, partition_classes,
     },
     parse::parsed::not_yet,
 };
@@ -29,6 +29,8 @@ pub struct PartitionBounds {
     pub keys: Vec<Expr>,
     /// For each key, the order of its texts unless it is that of their bytes. Hash partitioning has none.
     pub collators: Vec<Option<Collator>>,
+    /// For each key, the oid of the function with which its user-defined operator class hashes it.
+    hash_functions: Vec<Option<u32>>,
     /// The oids of the partitions in the order of their bounds, the default partition last.
     pub partitions: Vec<u32>,
     /// The bound of each entry of `partitions`. Collated texts are replaced with their collation keys.
@@ -111,22 +113,20 @@ impl Bound {
 
 impl PartitionBounds {
     /// Returns the bounds of the table with this oid, or `None` if it is not partitioned. Fails with 0A000 for hash
-    /// partitioning under a nondeterministic collation, whose hashes would depend on the version of the collator.
+    /// partitioning under a nondeterministic collation, whose hashes would depend on the version of the collator. Also
+    /// fails for a user-defined operator class that cannot serve.
     pub fn of(names: &AnalyzerCatalog, table: u32) -> Result<Option<Self>> {
         let Some(relation) = names.catalog().relation(table) else { return Ok(None) };
         let Some(key) = &relation.partition_key else { return Ok(None) };
         crate::catalog::thread_types::include(names.types());
-        let mut exprs = key.exprs.as_deref().map(node::read_list).transpose()?.unwrap_or_default().into_iter();
-        let mut keys = Vec::from_iter(key.attrs.iter().filter_map(|&attnum| match relation.column(attnum) {
-            Some(column) => Some(Expr::new(ExprKind::Var(Var { relation: 0, attnum, levels_up: 0 }), column.ty)),
-            None => exprs.next(),
-        }));
+        let mut keys = partition_classes::key_expressions(relation)?;
+        let hash_functions = hash_functions(names.catalog(), key)?;
         let mut collators = Vec::new();
         for expr in &mut keys {
             base_type::prepare(expr, names.catalog())?;
             overrides::replace_calls(expr);
             let collator = collations::put_into_expression(expr, table, names)?.collator();
-            let is_hashed = key.strategy == rupg_catalog::PartStrategy::Hash;
+            let is_hashed = key.strategy == PartStrategy::Hash;
             if is_hashed && collator.is_some_and(|own| !own.is_deterministic()) {
                 return Err(not_yet("hash partitioning under a nondeterministic collation"));
             }
@@ -136,6 +136,7 @@ impl PartitionBounds {
             classes: keys.iter().map(|key| order_class(key.ty)).collect(),
             keys,
             collators,
+            hash_functions,
             partitions: Vec::new(),
             bounds: Vec::new(),
             is_comparable: key.classes.iter().all(|class| *class < FIRST_NORMAL_OID),
@@ -175,12 +176,22 @@ impl PartitionBounds {
         }
     }
 
-    /// Returns the index of the partition that accepts a row with this key. Fails with 42883 if hash partitioning meets
-    /// a type without a hash function.
+    /// Returns the expressions that compute the argument of [`Self::find`] from a row.
+    pub(super) fn routing_keys(&self) -> impl Iterator<Item = Expr> {
+        self.keys.iter().cloned().zip(&self.hash_functions).map(|(key, function)| match function {
+            Some(function) => partition_classes::hashed_pair(key, *function),
+            None => key,
+        })
+    }
+
+    /// Returns the index of the partition that accepts a row with these [routing keys](Self::routing_keys). Fails with
+    /// 42883 if hash partitioning meets a type without a hash function.
     pub(super) fn find(&self, key: &[Value]) -> Result<Option<usize>> {
         let found = match self.bounds.first() {
             Some(Bound::Hash { .. }) => {
-                let hash = partition_keys::hash(self.keys.iter().map(|expr| expr.ty).zip(key.to_vec()).collect())?;
+                let types = self.keys.iter().zip(&self.hash_functions);
+                let types = types.map(|(expr, function)| if function.is_some() { oid::RECORD } else { expr.ty });
+                let hash = partition_keys::hash_of_row(types.zip(key.iter().cloned()))?;
                 self.bounds.iter().position(|bound| bound.has_hash(hash))
             }
             Some(Bound::List(_)) => {
@@ -308,6 +319,19 @@ impl PartitionBounds {
             _ => matches!(left, Bound::Default).cmp(&matches!(right, Bound::Default)),
         }
     }
+}
+
+/// Returns for each column of a partition key the function with which its user-defined operator class hashes it. Fails
+/// with 42P17 for a hash class without one, and with 0A000 for a btree class that has its own order.
+pub(super) fn hash_functions(catalog: &Catalog, key: &PartitionKey) -> Result<Vec<Option<u32>>> {
+    let function = |oid: &u32| match partition_classes::user_class(catalog, *oid) {
+        Some(class) if key.strategy == PartStrategy::Hash => partition_classes::hash_function(catalog, class).map(Some),
+        Some(_) if partition_classes::builtin_equivalent(catalog, *oid).is_none() => {
+            Err(not_yet("a range or list partition key in the order of a user-defined operator class"))
+        }
+        _ => Ok(None),
+    };
+    key.classes.iter().map(function).collect()
 }
 
 /// Returns false if the operator class at position `at` is one for patterns, which compares bytes.

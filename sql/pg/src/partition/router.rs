@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
-use rupg_analyze::ExprKind;
+use rupg_analyze::{Expr, ExprKind};
 use rupg_catalog::Relation;
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::Value;
@@ -28,26 +28,27 @@ pub struct PartitionRouter {
 /// A partitioned table with its direct partitions.
 struct Level {
     bounds: PartitionBounds,
-    /// The partition key expressions, evaluated over a row in the table's column order.
+    /// The [routing keys](PartitionBounds::routing_keys), evaluated over a row in the table's column order.
     keys: Vec<Scalar>,
+}
+
+/// Compiles an expression of a partition key, for a row in the column order of its table.
+fn over_row(mut key: Expr) -> Scalar {
+    key.each_mut(0, &mut |part, _| {
+        if let ExprKind::Var(var) = &part.kind {
+            let position = u32::from(var.attnum.unsigned_abs()).saturating_sub(1);
+            *part = eval::column(ColumnId(position), part.ty, part.typmod);
+        }
+        false
+    });
+    Scalar::new(key)
 }
 
 impl Level {
     fn new(table: u32, names: &AnalyzerCatalog) -> Result<Self> {
         let bounds =
             PartitionBounds::of(names, table)?.ok_or_else(|| Error::internal("a table has no partition key"))?;
-        let mut keys = Vec::new();
-        for mut key in bounds.keys.iter().cloned() {
-            key.each_mut(0, &mut |part, _| {
-                if let ExprKind::Var(var) = &part.kind {
-                    let position = u32::from(var.attnum.unsigned_abs()).saturating_sub(1);
-                    *part = eval::column(ColumnId(position), part.ty, part.typmod);
-                }
-                false
-            });
-            keys.push(Scalar::new(key));
-        }
-        Ok(Level { bounds, keys })
+        Ok(Level { keys: bounds.routing_keys().map(over_row).collect(), bounds })
     }
 
     fn key(&self, row: &[Value], runtime: &Runtime<'_>) -> Result<Vec<Value>> {
@@ -72,6 +73,8 @@ impl PartitionRouter {
             let Some(partition) = level.partition(&key)? else {
                 let columns = rupg_func::partition_key_columns(table, runtime)?;
                 let columns = runtime.shared_names()?.with_collate_clauses(&columns, Parentheses::None, &[]);
+                let value = |key: &Expr| over_row(key.clone()).eval(&mut RowEnvironment::new(&row, &[], runtime));
+                let key = level.bounds.keys.iter().map(value).collect::<Result<Vec<_>>>()?;
                 let values = shown(level.bounds.keys.iter().map(|key| key.ty), &key, runtime)?;
                 let message = format!("no partition of relation \"{}\" found for row", table.name);
                 let detail = format!("Partition key of the failing row contains ({columns}) = ({values}).");

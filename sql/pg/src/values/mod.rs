@@ -6,6 +6,7 @@ pub mod embedded_oids;
 pub mod embedded_text;
 pub mod exclusion;
 pub mod extents;
+pub mod index_classes;
 pub mod io;
 pub mod keys;
 pub mod spatial_terms;

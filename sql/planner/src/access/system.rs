@@ -81,7 +81,7 @@ pub(crate) fn plan(scan: &SystemScan, request: Request, estimator: &Estimator) -
 
 fn key(scan: &SystemScan, condition: &Expr, predicate: &Predicate) -> Option<SystemKey> {
     let (_, column) =
-        scan.columns.iter().find(|(id, name)| as_column(predicate.subject) == Some(*id) && name != "tableoid")?;
+        scan.columns.iter().find(|(id, name)| as_column(predicate.subject) == Some(*id) && name != "tableoid" && name != "ctid")?;
     let value = match (&predicate.test, &condition.kind) {
         (Test::Compare(Strategy::Equal, value), _) => *value,
         (_, ExprKind::ScalarArrayOp { args, .. }) => args.last()?,

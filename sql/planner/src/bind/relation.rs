@@ -175,10 +175,13 @@ impl Binder<'_, '_> {
             let type_oid = if number % 2 == 0 { oid::XID } else { oid::CID };
             scope.columns.insert(number, Expr::new(ExprKind::Const(value), type_oid));
         }
-        let table_oid = self.state.named_column(oid::OID, &relation.name, "tableoid");
-        scope.columns.insert(TABLE_OID, self.state.column_expr(table_oid));
-        registers.push(table_oid);
-        let names = relation.columns.iter().map(|column| column.name.clone()).chain(["tableoid".to_owned()]);
+        let mut names = Vec::from_iter(relation.columns.iter().map(|column| column.name.clone()));
+        for (number, name, type_oid) in [(TABLE_OID, "tableoid", oid::OID), (CTID, "ctid", oid::TID)] {
+            let register = self.state.named_column(type_oid, &relation.name, name);
+            scope.columns.insert(number, self.state.column_expr(register));
+            registers.push(register);
+            names.push(name.to_owned());
+        }
         let (alias, columns) = (relation.name.clone(), registers.into_iter().zip(names).collect());
         Ok((JoinTree::System(SystemScan { relation: system, alias, columns, key: None, filter: Vec::new() }), scope))
     }

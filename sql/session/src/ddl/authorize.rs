@@ -178,6 +178,7 @@ fn parts(catalog: &CatalogSnapshot, object: &pg::Object, (id, names): (u32, &pg:
         ObjectKind::Statistics | ObjectKind::TextSearchConfiguration | ObjectKind::TextSearchDictionary => {}
         ObjectKind::Rule => catalog.check_owner(&relation()?)?,
         ObjectKind::Collation => {}
+        ObjectKind::OperatorClass | ObjectKind::OperatorFamily => return Ok(()),
         ObjectKind::Function => {
             names.check_trusted(id)?;
             names

@@ -24,7 +24,7 @@ use pg::{
 
 use super::{
     PendingDdl, alter, constraint::DdlTransaction, domain, expression_index, extension, foreign_key, index, object,
-    partition, primary_key,
+    operator_class, partition, primary_key,
 };
 use crate::gateway::Gateway;
 
@@ -133,7 +133,7 @@ pub async fn run(
     let before = Arc::clone(&pending.catalog);
     let closure = DropClosure::of(&before, &request.named)?;
     let notices = request.skipped.into_iter().chain(closure.report(request.cascade)?).collect();
-    let is_part = |address: Address| address.column != 0 || address.class == PG_CONSTRAINT;
+    let is_part = |address: Address| address.column != 0 || address.class == PG_CONSTRAINT || address.is_family_member();
     let whole =
         BTreeSet::from_iter(closure.addresses().filter(|own| !is_part(*own)).filter_map(|own| object_of(own.oid)));
     let (mut steps, mut narrowed) = (Vec::new(), BTreeSet::new());
@@ -151,6 +151,7 @@ pub async fn run(
                 continue;
             }
             Entity::Object(object) if is_part(address) && whole.contains(&object.id) => continue,
+            Entity::Object(_) if address.is_family_member() => continue,
             Entity::Column(table, _) => {
                 narrowed.insert(table.id);
                 (Step::Columns, place)
@@ -168,9 +169,12 @@ pub async fn run(
         steps.push((step, address));
     }
     steps.sort();
+    let parts = closure.addresses().filter(|own| object_of(own.oid).is_some_and(|id| !whole.contains(&id)));
+    let families = operator_class::remove_members(pending, parts)?;
     for (_, address) in &steps {
         remove(gateway, pending, *address, transaction).await?;
     }
+    operator_class::check_partition_keys(&pending.catalog, &families)?;
     let reshaped =
         steps.iter().filter(|(_, address)| address.column != 0).filter_map(|(_, address)| object_of(address.oid));
     if let Some((table, at)) = reshaped.flat_map(|id| domain::columns(&pending.catalog, id)).next() {
@@ -188,8 +192,8 @@ pub async fn run(
 }
 
 fn is_needed_by_tables(object: &Object) -> bool {
-    use ObjectKind::{Collation, Extension, Function, Operator, OperatorClass, Type};
-    matches!(object.kind, Type | Function | Operator | OperatorClass | Extension | Collation)
+    use ObjectKind::{Collation, Extension, Function, Operator, Type};
+    object.kind.is_class_or_family() || matches!(object.kind, Type | Function | Operator | Extension | Collation)
 }
 
 /// Removes one entity. Its dependents are already removed, or will be later in the same statement.

@@ -7,18 +7,17 @@ use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     descriptor::{ExpressionIndex, MAX_KEY_COLUMNS},
     error::{SqlError, SqlResult, SqlState},
-    name::RelationName,
     store,
-    types::{ColumnType, PgType},
+    types::PgType,
 };
 use kv::Txn;
 use pg::{
     ddl::{Constraint, CreateIndex},
-    exclusion::{Element, ExtensionClass, METHODS},
+    exclusion::{Element, METHODS},
 };
 use table::{constraint::exclusion::ExclusionSearch, expression::Expression, write::Target};
 
-use super::{PendingDdl, constraint::DdlTransaction, expression_index};
+use super::{PendingDdl, constraint::DdlTransaction, expression_index, index_classes};
 use crate::gateway::Gateway;
 
 /// Adds the exclusion constraints among `constraints` to the new table with this id. Identical ones are added once,
@@ -97,7 +96,7 @@ fn check_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> SqlResult<()
     let refused = match method {
         "hash" if !create.included.is_empty() => "included columns",
         "hash" | "spgist" if create.keys.len() > 1 => "multicolumn indexes",
-        _ if METHODS.iter().all(|(known, _)| *known != method) => {
+        _ if !METHODS.contains(&method) => {
             expression_index::access_method(catalog, create)?;
             "exclusion constraints"
         }
@@ -134,12 +133,11 @@ fn check_columns(table: &TableDescriptor, create: &CreateIndex) -> SqlResult<()>
 pub(super) fn resolve(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &mut CreateIndex) -> SqlResult<()> {
     let Some(exclusion) = &create.exclusion else { return Ok(()) };
     for (key, operator) in create.keys.iter_mut().zip(&exclusion.operators) {
-        let (of, _) = Expression::described(&key.expr.text, table, catalog)?;
-        if check_operator(catalog, &create.method, (of, key.class.as_ref()), operator)?
-            && key.class_parameters.is_empty()
-        {
-            key.class = None;
-        }
+        let of = Expression::described(&key.expr.text, table, catalog)?.0.pg_type.oid();
+        let found = catalog.class_of_key(&create.method, of, key.class.as_ref())?;
+        Element { of, class: found.class, operator }.check()?;
+        index_classes::check_equality(true, found, of)?;
+        index_classes::store(key, found);
     }
     match create.predicate.as_deref().map(|text| Expression::described(text, table, catalog)).transpose()? {
         Some((of, _)) if of.pg_type != PgType::Bool => {
@@ -154,19 +152,9 @@ pub(super) fn resolve(catalog: &CatalogSnapshot, table: &TableDescriptor, create
 pub(super) fn check_retyped(catalog: &CatalogSnapshot, index: &ExpressionIndex) -> SqlResult<()> {
     let Some(exclusion) = index.exclusion_clause() else { return Ok(()) };
     for ((key, clauses), operator) in index.keys.iter().zip(index.clauses().keys).zip(&exclusion.operators) {
-        check_operator(catalog, index.method(), (key.column_type, clauses.class.as_ref()), operator)?;
+        let of = key.column_type.pg_type.oid();
+        let class = catalog.class_of_stored_key(index.method(), of, clauses.class.as_ref())?.class;
+        Element { of, class, operator }.check()?;
     }
     Ok(())
-}
-
-/// Runs [`Element::check`] for a key of this type and operator class.
-fn check_operator(
-    catalog: &CatalogSnapshot,
-    method: &str,
-    (of, class): (ColumnType, Option<&RelationName>),
-    operator: &RelationName,
-) -> SqlResult<bool> {
-    let created = catalog.class_of_key(method, of.pg_type.oid(), class);
-    let extension = created.and_then(|class| ExtensionClass::parse(class.statements.first()?));
-    Ok(Element { method, of: of.pg_type.oid(), class, extension, operator }.check()?)
 }

@@ -15,7 +15,7 @@ use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     descriptor::{ExpressionIndex, IndexEntryKind, IndexExpression, KeyOrder},
     error::{Severity, SqlError, SqlResult, SqlState},
-    name::{RelationName, quoted},
+    name::quoted,
     system::functions::order_words,
 };
 use pg::ddl::{CreateIndex, ExpressionForm, IndexKey, Parameter};
@@ -139,7 +139,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
             }
             None => {
                 let text = key.expr.text.clone();
-                let own = pg::column_name(&text).unwrap_or_else(|| "expr".to_owned());
+                let own = pg::column_name(&catalog.without_aliases(&text)).unwrap_or_else(|| "expr".to_owned());
                 index::push_name_part(&mut parts, &own);
                 let label = if key.expr.form == ExpressionForm::Call { text.clone() } else { format!("({text})") };
                 (text, label)
@@ -150,7 +150,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
             let message = format!("column \"{}\" has pseudo-type record", parts.last().map_or("", String::as_str));
             return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
         }
-        let class = operator_class(catalog, (key, column_type.pg_type.oid()), &method);
+        let class = operator_class(key);
         let order = order_words(key.descending, key.nulls_first);
         shown.push(format!("{label}{class}{order}"));
         // Some types are indexed by a sort key, because their stored bytes do not sort correctly. A sort key cannot be
@@ -237,12 +237,9 @@ fn definition(table: &TableDescriptor, create: &CreateIndex, [name, method, keys
     format!("CREATE {unique}INDEX {} ON {schema}.{relation} USING {method} ({keys}){options}{condition}", quoted(name))
 }
 
-/// Returns the key's operator class with a leading space. An extension's class is qualified with its schema.
-fn operator_class(catalog: &CatalogSnapshot, (key, of): (&IndexKey, u32), method: &str) -> String {
-    let Some(name) = &key.class else { return String::new() };
-    let known = catalog.class_of_key(method, of, Some(name));
-    let known = known.map(|class| RelationName::qualified(&class.schema, &class.name));
-    format!(" {}{}", known.as_ref().unwrap_or(name), parameters("", &key.class_parameters))
+/// Returns the key's operator class and its options, with a leading space.
+fn operator_class(key: &IndexKey) -> String {
+    key.class.as_ref().map_or_else(String::new, |name| format!(" {name}{}", parameters("", &key.class_parameters)))
 }
 
 /// Creates an expression, partial or non-B-tree index. Returns a notice if FlareDB cannot store entries for this kind

@@ -151,5 +151,6 @@ pub fn follow_type(pending: &PendingDdl, table: &mut TableDescriptor, at: usize)
         }
     }
     table.family.callable = catalog::ReferencedRoutines::of_table(table, catalog);
-    super::expression_index::retype(catalog, table)
+    super::expression_index::retype(catalog, table)?;
+    super::index_classes::check_retyped(catalog, table, at)
 }

@@ -49,6 +49,11 @@ pub fn resolve(
             let found =
                 found.ok_or_else(|| SqlError::unsupported("an owner or a privilege of a part of another object"))?;
             catalog.check_schema_usage(&found)?;
+            if class == Class::Aggregate && found.class != class && !found.is_builtin() {
+                let function = catalog.addresses_of(&found)?.pop().map(|own| catalog.described(own));
+                let message = format!("{} is not an aggregate", function.unwrap_or_default());
+                return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+            }
             found
         }
         ObjectName::AllIn(schema) => {
@@ -295,6 +300,7 @@ fn default_letter(class: Class) -> &'static str {
         Class::Function | Class::Procedure | Class::Routine | Class::Aggregate => "f",
         Class::Type | Class::Domain => "T",
         Class::Schema => "n",
+        Class::OperatorClass | Class::OperatorFamily => "",
         Class::Index | Class::Operator | Class::Extension | Class::Language | Class::Database => "",
         Class::Collation => "",
     }

@@ -6,7 +6,7 @@ use catalog::{
     annotation::{AnnotationKind, WHOLE},
     descriptor::{ExpressionIndex, HASH_SHARDS, MAX_HASH_SHARDS},
     error::{SqlError, SqlResult, SqlState},
-    system::{indexes, oids, opclasses},
+    system::{indexes, oids},
 };
 use pg::ddl::{CreateIndex, Hint, Parameter};
 
@@ -193,9 +193,10 @@ pub fn check_class_parameters(key: &pg::ddl::IndexKey, method: &str) -> SqlResul
 /// the last one in `table.indexes`.
 pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlResult<()> {
     let Some(id) = table.indexes.last().map(|index| index.id) else { return Ok(()) };
-    let classes = create.keys.iter().map(|key| key.class.as_ref().map(|class| class.name.clone()));
-    let classes =
-        Vec::from_iter(classes.map(|class| class.filter(|name| opclasses::is_optional(name)).unwrap_or_default()));
+    let classes = Vec::from_iter(create.keys.iter().map(|key| key.class.as_ref().map(ToString::to_string).unwrap_or_default()));
+    if classes.iter().any(|class| class.contains(',')) {
+        return Err(SqlError::unsupported("an operator class in a schema whose name has a comma"));
+    }
     table.annotate(
         AnnotationKind::OperatorClasses,
         id,

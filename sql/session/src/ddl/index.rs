@@ -88,29 +88,6 @@ fn plain(key: &IndexKey) -> SqlResult<String> {
     key.column().map(str::to_owned).ok_or_else(|| SqlError::internal("a plain index has an expression"))
 }
 
-/// Fails with 42704 for an unknown operator class, and with 42804 for one that does not accept its key's type. A key of
-/// an extension's type may name any class, because the extensions do not create all of theirs.
-fn check_classes(pending: &PendingDdl, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<()> {
-    let catalog = &pending.catalog;
-    for (key, class) in create.keys.iter().filter_map(|key| Some((key, key.class.as_ref()?))) {
-        let method = expression_index::access_method(catalog, create)?;
-        if catalog.operator_class(&method, class).is_some() {
-            continue;
-        }
-        let of = match key.column() {
-            Some(name) => table.position(name).map(|at| table.columns[at].column_type),
-            None => {
-                let text = pending.bind(table, pg::binding::TextKind::Expression, &key.expr.text)?;
-                Some(table::expression::Expression::described(&text, table, catalog)?.0)
-            }
-        };
-        if let Some(of) = of.map(|of| of.pg_type.oid()).filter(|of| !pg::types::is_of_extension(*of)) {
-            pg::exclusion::check_builtin_class(&method, class, of)?;
-        }
-    }
-    Ok(())
-}
-
 /// Returns the positions of the named key columns. `why` is inserted into the message of error 42703.
 fn positions(names: &[String], columns: &[ColumnDescriptor], why: &str) -> SqlResult<Vec<usize>> {
     if names.len() > MAX_KEY_COLUMNS {
@@ -234,7 +211,7 @@ pub async fn create(
     if create.exclusion.is_some() {
         return Box::pin(super::exclusion::add(gateway, pending, &table, create, transaction)).await.map(|()| None);
     }
-    check_classes(pending, &table, create)?;
+    let create = &super::index_classes::resolve(pending, &table, create)?;
     create.keys.iter().try_for_each(|key| super::hint::check_class_parameters(key, &create.method))?;
     if expression_index::is_expression_index(create, &table) {
         if super::hint::hash_shards(&create.parameters)?.0 > 0 {

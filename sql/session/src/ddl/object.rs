@@ -63,6 +63,9 @@ pub async fn define(
     if let Some(statement) = pg::extensions::Statement::of(&parsed)? {
         return extension::run(gateway, pending, statement, facts).await;
     }
+    if let Some(statement) = pg::OperatorClassStatement::of(&parsed) {
+        return super::operator_class::run(gateway, pending, (&parsed, statement), facts).await.map(|()| Vec::new());
+    }
     let id = gateway.new_ids(1).await?;
     if let Some((commented, text)) = parsed.comment()
         && let Some(found) = comment::find(&pending.catalog, &commented)?
@@ -142,6 +145,7 @@ fn with_statement(
     let statements = match object.kind {
         ObjectKind::Collation => names[1].collation_statements(object.id),
         ObjectKind::Operator => names[1].operators_of(object.id)?,
+        ObjectKind::OperatorClass => return Err(SqlError::unsupported("a change of an extension's operator class")),
         _ => [&object.statements[..], &[text.to_owned()]].concat(),
     };
     let remade = Arc::unwrap_or_clone(object.remade(now, statements));

@@ -269,6 +269,12 @@ fn checked_key(pending: &PendingDdl, table: &TableDescriptor) -> SqlResult<Strin
         let message = format!("partition key column {} has pseudo-type record", at + 1);
         return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
     }
+    let key = names.partition_key(table.id).filter(|key| key.strategy == 'h');
+    for (expr, class) in keys.iter().flatten().zip(key.iter().flat_map(|key| &key.classes)) {
+        if pg::oids::object_of(*class).is_none() {
+            catalog.check_no_user_default("hash", expr.ty)?;
+        }
+    }
     let key =
         names.deparsing_aliases(None)?.shown(DefinitionFunction::PartitionKey, oids::of(table.id), (&[], false))?;
     key.ok_or_else(|| SqlError::internal("a partitioned table has no partition key"))

@@ -214,8 +214,13 @@ impl AnalyzerCatalog {
         let trees = collector.expressions(expressions, &from).map_err(|error| error.with_position(None))?;
         let mut rewriter = Rewriter::new(Source::new(&statement)?, collector.finish(), &runtime, [&names, new]);
         rewriter.is_of_table = true;
-        let (mut bound, references) = rewriter.finish(&sites)?;
-        let text = collate::unmarked(&bound.split_off(kind.prefix().len()), Parentheses::None, &str::to_owned);
+        let (mut bound, mut references) = rewriter.finish(&sites)?;
+        let mut text = collate::unmarked(&bound.split_off(kind.prefix().len()), Parentheses::None, &str::to_owned);
+        if kind == TextKind::PartitionKey {
+            let classes;
+            (text, classes) = names.with_pinned_classes(&text, &facts, new)?;
+            references.addresses.extend(classes);
+        }
         Ok(Rewrite { text, statement, references, trees })
     }
 

@@ -23,6 +23,7 @@ use crate::{
     compat::source::scope::is_star,
     oids::{OWNER, object_of},
     parse::{
+        cast_marks,
         parsed::{not_yet, parse, qualified, quoted},
         tokens::{Edits, Tokens},
     },
@@ -99,13 +100,13 @@ impl AnalyzerCatalog {
     }
 
     /// Returns the texts that apply a cast when they stand before and after an expression.
-    fn spelling(&self, conversion: Conversion<'_>) -> Result<(String, String)> {
+    fn spelling(&self, conversion: Conversion<'_>, is_explicit: bool) -> Result<(String, String)> {
         let (cast, gone) = (conversion.cast, || Error::internal("a part of a cast has gone"));
         let row = builtin::type_by_oid(cast.target).ok_or_else(gone)?;
         let target = full_name(self.catalog(), row.namespace, row.name);
         let brackets = if conversion.is_array { "[]" } else { "" };
         let target = target.unwrap_or_else(|| qualified("pg_catalog", row.name)) + brackets;
-        Ok(match cast.func {
+        let bare = match cast.func {
             0 if has_string_side(cast) => (" CAST(".to_owned(), format!(" AS {target})")),
             0 => (" CAST(CAST(".to_owned(), format!(" AS pg_catalog.text{brackets}) AS {target})")),
             _ if conversion.is_array => {
@@ -119,7 +120,8 @@ impl AnalyzerCatalog {
                     name => (format!(" CAST({name}("), format!(") AS {target})")),
                 }
             }
-        })
+        };
+        Ok(cast_marks::marked(bare, &target, !is_explicit))
     }
 
     /// Returns the edits that write out the casts of `text`, whose parse tree is `tree`. If the flag is true, the edits
@@ -139,7 +141,7 @@ impl AnalyzerCatalog {
             let known = known.into_iter().collect::<Option<Vec<_>>>();
             match known.filter(|_| outcome.is_ok()).map(|known| chooser.conversions(&site.rule, &known)) {
                 Some(Ok(chosen)) => converted.extend(site.operands.iter().zip(chosen).filter_map(|(operand, own)| {
-                    own.filter(is_needed).map(|own| (Node::clone(operand), own, site.placement))
+                    own.filter(is_needed).map(|own| (Node::clone(operand), own, site.placement, is_explicit))
                 })),
                 Some(Err(error)) => outcome = Err(error),
                 None => {}
@@ -148,11 +150,11 @@ impl AnalyzerCatalog {
         outcome?;
         let (source, tokens) = (Source::new(text)?, Tokens::new(text));
         let (mut casts, mut queries) = (Brackets::default(), Brackets::default());
-        for (operand, conversion, placement) in converted {
+        for (operand, conversion, placement, is_explicit) in converted {
             let unplaced = || misplaced("of this form of expression");
             match placement {
                 Placement::InPlace => {
-                    casts.0.push((source.extent(&operand).ok_or_else(unplaced)?, self.spelling(conversion)?));
+                    casts.0.push((source.extent(&operand).ok_or_else(unplaced)?, self.spelling(conversion, is_explicit)?));
                 }
                 Placement::Outside(query) => queries.nest(query, &tokens).ok_or_else(unplaced)?,
                 Placement::Nowhere => return Err(misplaced("of a column that its query sorts or compares")),

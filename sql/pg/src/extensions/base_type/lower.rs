@@ -16,7 +16,7 @@ use rupg_types::{Value, oid};
 
 use super::{
     COMPARISONS, LIKES, MATCHES, below, catalog, each_child, each_operation, element, forms, is_distinct,
-    operator_name, replace, retype, runtime, runtime::Function,
+    operator_name, replace, retype, runtime, runtime::Function, within,
 };
 use crate::parse::{parsed::not_yet, walk::clauses_mut};
 
@@ -30,6 +30,7 @@ const DIFFERS_FOLDED: u32 = 1239;
 
 /// Replaces the casts, comparisons and sorts of extension types with function calls, in a query and its subqueries.
 pub(super) fn query(query: &mut Query, catalog: &Catalog) -> Result<()> {
+    check_assignments(query, catalog)?;
     let members = query.relations.iter_mut().filter_map(|relation| relation.subquery.as_mut());
     let with = query.ctes.iter_mut().map(|cte| &mut cte.query);
     members.chain(with).try_for_each(|inner| self::query(inner, catalog))?;
@@ -38,6 +39,43 @@ pub(super) fn query(query: &mut Query, catalog: &Catalog) -> Result<()> {
     let pass = Pass { catalog };
     pass.orders(query)?;
     pass.set_operation(query)
+}
+
+/// Fails with 42804 if a statement writes a value into a column of an extension's type that has no assignment cast from
+/// the value's type. The analyser allows that, because it takes the column's type for a string type.
+fn check_assignments(query: &Query, catalog: &Catalog) -> Result<()> {
+    let Some(write) = &query.write else { return Ok(()) };
+    let Some(table) = catalog.relation(write.table) else { return Ok(()) };
+    let update = write.on_conflict.iter().filter_map(|conflict| conflict.update.as_deref());
+    let when = write.merge.iter().flat_map(|merge| &merge.clauses).map(|clause| &*clause.query);
+    for part in [query].into_iter().chain(update).chain(when) {
+        for (target, column) in part.targets.iter().zip(&table.columns).filter(|(own, _)| is_distinct(own.expr.ty)) {
+            let listed = match &target.expr.strip_implicit().kind {
+                ExprKind::Var(var) => part.relations.get(var.relation).and_then(|own| own.values.as_ref()).zip(Some(var.attnum)),
+                _ => None,
+            };
+            let listed = listed.into_iter().flat_map(|(rows, number)| rows.iter().filter_map(move |row| row.get(usize::try_from(number - 1).ok()?)));
+            for source in listed.chain([&target.expr]).map(Expr::strip_implicit) {
+                // A column's default has no place in the statement.
+                if source.place().is_some() && !is_assignable(source.ty, target.expr.ty) {
+                    let (name, to, from) = (&column.name, types::name(column.ty), types::name(source.ty));
+                    let message = format!("column \"{name}\" is of type {to} but expression is of type {from}");
+                    let error = Error::new(SqlState::DATATYPE_MISMATCH, message).with_position(source.place());
+                    return Err(error.with_hint("You will need to rewrite or cast the expression."));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether the type `from` has an assignment cast to `to`, which is an extension's type or an array of one.
+fn is_assignable(from: u32, to: u32) -> bool {
+    let base = |of: u32| within(of).map(|(base, _)| (base, element(of).is_some()));
+    let is_vector = within(to).is_some_and(|(base, _)| crate::extensions::vector::converts(base, base));
+    from == oid::UNKNOWN
+        || base(from) == base(to)
+        || (is_vector && (is_distinct(from) || types::category(element(from).unwrap_or(from)) != types::STRING))
 }
 
 /// Replaces the casts and comparisons of extension types in an expression with function calls.

@@ -7,6 +7,7 @@
 //!   catalog   the rows that present the type to the analyser
 //!   retype    restores the type `citext` where the analyser has chosen `text`
 //!   lower     replaces casts, comparisons and sorts with calls of `runtime`
+//!   members   the comparisons and casts that the system tables list
 //!   runtime   the functions that lowered statements call
 //!   forms     the text and binary formats, including inside arrays and rows
 //! ```
@@ -16,6 +17,7 @@
 pub(crate) mod catalog;
 pub(crate) mod forms;
 mod lower;
+pub mod members;
 mod retype;
 pub(super) mod runtime;
 

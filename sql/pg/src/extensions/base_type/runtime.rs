@@ -42,7 +42,7 @@ pub(super) enum Function {
 
 /// The symbol (`pg_proc.prosrc`) and implementation of each helper function for extension types. An extension's script
 /// may declare SQL functions with these symbols too.
-pub(in crate::extensions) const FUNCTIONS: [(&str, Body); 12] = [
+pub(in crate::extensions) const FUNCTIONS: [(&str, Body); 18] = [
     ("sort_key", |call, arguments| key(call, arguments, 0)),
     ("type_cast", cast),
     ("type_json", json),
@@ -55,6 +55,12 @@ pub(in crate::extensions) const FUNCTIONS: [(&str, Body); 12] = [
     ("type_out", |_, arguments| Ok(Value::text(text(arguments, 0)))),
     ("type_send", |call, arguments| Ok(forms::sendable(type_at(call, 0), &value_at(arguments, 0))?.into_owned())),
     ("type_cmp", |call, arguments| Ok(Value::Int4(order(call, arguments, (0, 1))? as i32))),
+    ("type_eq", |call, arguments| Ok(Value::Bool(order(call, arguments, (0, 1))?.is_eq()))),
+    ("type_ne", |call, arguments| Ok(Value::Bool(order(call, arguments, (0, 1))?.is_ne()))),
+    ("type_lt", |call, arguments| Ok(Value::Bool(order(call, arguments, (0, 1))?.is_lt()))),
+    ("type_le", |call, arguments| Ok(Value::Bool(order(call, arguments, (0, 1))?.is_le()))),
+    ("type_gt", |call, arguments| Ok(Value::Bool(order(call, arguments, (0, 1))?.is_gt()))),
+    ("type_ge", |call, arguments| Ok(Value::Bool(order(call, arguments, (0, 1))?.is_ge()))),
 ];
 
 impl Function {

@@ -1,0 +1,62 @@
+//! The rows of `pg_operator`, `pg_cast` and `pg_depend` for the comparisons and casts that come with the types of
+//! extensions.
+
+use pg::{
+    Dependency, DependencyKind, ObjectKind, Value,
+    dependencies::{PG_CAST, PG_EXTENSION, PG_OPERATOR},
+    type_members::{TypeCast, TypeOperator, is_member_function},
+};
+
+use super::table::SystemTable;
+use crate::{Address, CatalogSnapshot, analyzer_catalog, error::SqlResult, oids};
+
+fn members(snapshot: &CatalogSnapshot) -> SqlResult<(Vec<TypeOperator>, Vec<TypeCast>)> {
+    let (mut operators, mut casts) = (Vec::new(), Vec::new());
+    for extension in snapshot.of_kind(ObjectKind::Extension) {
+        let own = |kind| snapshot.of_kind(kind).filter(|object| object.extension == Some(extension.id));
+        if own(ObjectKind::Type).next().is_none() {
+            continue;
+        }
+        let functions = own(ObjectKind::Function).filter(|function| is_member_function(&function.name));
+        let ids = own(ObjectKind::Type).chain(functions).map(|object| object.id).collect();
+        let (own_operators, own_casts) = analyzer_catalog::group(ids, snapshot)?.kept.names.type_members();
+        operators.extend(own_operators);
+        casts.extend(own_casts);
+    }
+    Ok((operators, casts))
+}
+
+/// Adds the operators to `pg_operator`, which has the built-in rows.
+pub(super) fn add_operators(snapshot: &CatalogSnapshot, table: &mut SystemTable) -> SqlResult<()> {
+    let row = |operator: TypeOperator| {
+        let mut row = table.rows().iter().find(|row| row[0] == Value::Oid(operator.like))?.clone();
+        let TypeOperator { oid, namespace, operands: [left, right], function, partners: [commutator, negator], .. } = operator;
+        let columns = ["oid", "oprnamespace", "oprleft", "oprright", "oprcode", "oprcom", "oprnegate"];
+        for (column, value) in columns.into_iter().zip([oid, namespace, left, right, function, commutator, negator]) {
+            row[table.place(column)?] = Value::Oid(value);
+        }
+        Some(row)
+    };
+    let rows = members(snapshot)?.0.into_iter().filter_map(row).collect();
+    table.extend(rows);
+    Ok(())
+}
+
+/// Returns the rows of `pg_cast`.
+pub(super) fn casts(snapshot: &CatalogSnapshot) -> SqlResult<pg::Rows> {
+    let row = |cast: TypeCast| Vec::from_iter(cast.oids.map(Value::Oid).into_iter().chain(cast.letters.map(Value::Char)));
+    Ok(members(snapshot)?.1.into_iter().map(row).collect())
+}
+
+/// Returns the dependencies that make the operators and casts members of their extensions, so that pg_dump omits them.
+pub(super) fn dependencies(snapshot: &CatalogSnapshot) -> SqlResult<Vec<Dependency>> {
+    let (operators, casts) = members(snapshot)?;
+    let operators = operators.iter().map(|operator| Address::new(PG_OPERATOR, operator.oid));
+    let all = operators.chain(casts.iter().map(|cast| Address::new(PG_CAST, cast.oids[0])));
+    let dependency = |dependent: Address| {
+        let extension = snapshot.object(pg::oids::object_of(dependent.oid)?)?.extension?;
+        let referenced = Address::new(PG_EXTENSION, oids::view(extension));
+        Some(Dependency { dependent, referenced, kind: DependencyKind::Extension })
+    };
+    Ok(all.filter_map(dependency).collect())
+}

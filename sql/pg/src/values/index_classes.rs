@@ -1,0 +1,195 @@
+//! The operator classes that an index key can have: the built-in ones, and those that the scripts of extensions declare
+//! (manual, 11.10).
+
+use std::sync::LazyLock;
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_pgcatalog::builtin::{self, OpclassRow};
+use rupg_sql::nodes::{CreateOpClassStmt, Node};
+use rupg_types::oid;
+
+use crate::{
+    catalog::types,
+    extensions::{self, base_type},
+    oids::PG_CATALOG,
+    parse::parsed::name_of,
+};
+
+/// The `pg_am.oid` of btree.
+pub(crate) const BTREE: u32 = 403;
+/// The `pg_am.oid` of hash.
+pub(crate) const HASH: u32 = 405;
+/// The `pg_am.oid` of GiST.
+const GIST: u32 = 783;
+/// The built-in access methods of indexes, with their oids in `pg_am`.
+pub(crate) const METHODS: [(&str, u32); 6] =
+    [("btree", BTREE), ("hash", HASH), ("gist", GIST), ("spgist", 4000), ("gin", 2742), ("brin", 3580)];
+
+/// The type that an operator class indexes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Input {
+    /// A built-in type, by its oid.
+    Builtin(u32),
+    /// A type of an extension, by its name.
+    Extension(String),
+    /// The array type of an extension's type.
+    ExtensionArray(String),
+}
+
+/// A built-in operator class, or one that an extension declares.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IndexClass {
+    /// The name of the class.
+    pub name: String,
+    /// The name of its access method.
+    pub method: String,
+    /// The name of the extension that declares the class; `None` for a built-in class.
+    pub extension: Option<&'static str>,
+    /// The `pg_opclass.oid` of a built-in class, otherwise 0.
+    pub oid: u32,
+    /// The `pg_opfamily.oid` of a built-in class, otherwise 0.
+    pub(crate) family: u32,
+    /// Whether the class has an operator FOR ORDER BY.
+    pub has_distance: bool,
+    input: Input,
+    is_default: bool,
+}
+
+static ALL: LazyLock<Vec<IndexClass>> = LazyLock::new(|| {
+    let declared = extensions::ALL.iter().flat_map(|extension| {
+        let statements = extension.statements().unwrap_or_default().into_iter();
+        statements.filter_map(move |parsed| match &parsed.node {
+            Node::CreateOpClassStmt(create) => IndexClass::declared(create, extension.name),
+            _ => None,
+        })
+    });
+    builtin::opclasses().iter().filter_map(IndexClass::built_in).chain(declared).collect()
+});
+
+/// Returns the classes of an access method: the built-in ones, and then those of all available extensions.
+pub fn of_method(method: &str) -> impl Iterator<Item = &'static IndexClass> {
+    ALL.iter().filter(move |class| class.method == method)
+}
+
+/// Returns the class among `classes` that is the default for a key of the type `of`.
+pub fn default_among(classes: &[&'static IndexClass], of: u32) -> Option<&'static IndexClass> {
+    inputs(of).into_iter().find_map(|input| classes.iter().copied().find(|own| own.is_default && own.input == input))
+}
+
+/// Returns whether a built-in btree class is the default for the type `of`.
+pub(crate) fn has_builtin_order(of: u32) -> bool {
+    default_among(&Vec::from_iter(of_method("btree").filter(|class| class.extension.is_none())), of).is_some()
+}
+
+/// Returns the error 42704 for a key of the type `of` that names no class, and whose type has no default one.
+pub fn no_default(method: &str, of: u32) -> Error {
+    let message = format!("data type {} has no default operator class for access method \"{method}\"", types::shown(of));
+    Error::new(SqlState::UNDEFINED_OBJECT, message).with_hint(
+        "You must specify an operator class for the index or define a default operator class for the data type.",
+    )
+}
+
+/// Returns whether a built-in class is the default of its type in PostgreSQL 15, where `inet_ops` of GiST is not.
+pub(crate) fn is_builtin_default(class: &OpclassRow) -> bool {
+    class.default && (class.method, class.intype) != (GIST, oid::INET)
+}
+
+impl IndexClass {
+    fn built_in(row: &OpclassRow) -> Option<Self> {
+        let (method, _) = METHODS.iter().find(|(_, oid)| *oid == row.method)?;
+        (!crate::compat::pg15::later_type(row.intype)).then(|| IndexClass {
+            name: row.name.to_owned(),
+            method: (*method).to_owned(),
+            extension: None,
+            oid: row.oid,
+            family: row.family,
+            has_distance: builtin::amops_of_family(row.family).any(|member| member.purpose == b'o'),
+            input: Input::Builtin(row.intype),
+            is_default: is_builtin_default(row),
+        })
+    }
+
+    fn declared(create: &CreateOpClassStmt, extension: &'static str) -> Option<Self> {
+        let (of, method) = (create.datatype.as_ref()?, create.amname.as_deref()?);
+        let name = name_of(&of.names).1;
+        let orders = |item: &Node| matches!(item, Node::CreateOpClassItem(item) if !item.order_family.is_empty());
+        Some(IndexClass {
+            name: name_of(&create.opclassname).1,
+            method: method.to_owned(),
+            extension: Some(extension),
+            oid: 0,
+            family: 0,
+            has_distance: extensions::access_method(method).is_some() || create.items.iter().flatten().any(orders),
+            input: match builtin::type_by_name(PG_CATALOG, &name).filter(|row| row.oid < rupg_catalog::FIRST_NORMAL_OID) {
+                Some(row) => Input::Builtin(row.oid),
+                None if of.arrayBounds.is_empty() => Input::Extension(name),
+                None => Input::ExtensionArray(name),
+            },
+            is_default: create.isDefault,
+        })
+    }
+
+    /// Fails with 42804 unless the class accepts a key of the type `of`.
+    pub fn check_input(&self, of: u32) -> Result<()> {
+        if inputs(of).contains(&self.input) {
+            return Ok(());
+        }
+        let message = format!("operator class \"{}\" does not accept data type {}", self.name, types::shown(of));
+        Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
+    }
+
+    /// Returns whether the class has another equality than the type `of` itself, as `text_ops` has for `citext`.
+    pub fn changes_equality(&self, of: u32) -> bool {
+        let (own, padded) = (inputs(of).into_iter().next(), Input::Builtin(oid::BPCHAR));
+        self.name == "record_image_ops"
+            || (own.as_ref() != Some(&self.input) && (self.input == padded || matches!(own, Some(Input::Extension(_)))))
+    }
+}
+
+/// Returns the types whose operator classes accept a key of the type `of`, in the order of preference.
+fn inputs(of: u32) -> Vec<Input> {
+    types::use_learned_for(of);
+    let builtin = input_types(of).into_iter().map(Input::Builtin);
+    if let Some((_, base)) = base_type::below(of) {
+        return [Input::Extension(base.name.to_owned())].into_iter().chain(builtin.filter(|_| base.is_text)).collect();
+    }
+    let array = base_type::within(of).map(|(_, base)| Input::ExtensionArray(base.name.to_owned()));
+    array.into_iter().chain(builtin).collect()
+}
+
+/// Returns the types whose built-in operator classes and operators accept values of the type `of`, in the order of
+/// preference.
+pub fn input_types(of: u32) -> Vec<u32> {
+    types::use_learned_for(of);
+    let base = rupg_func::base_type(of);
+    let polymorphic = builtin::type_by_oid(base).and_then(|row| match (row.kind, row.category) {
+        (b'e', _) => Some(oid::ANYENUM),
+        (b'r', _) => Some(oid::ANYRANGE),
+        (b'm', _) => Some(oid::ANYMULTIRANGE),
+        (b'c', _) => Some(oid::RECORD),
+        (_, b'A') => Some(oid::ANYARRAY),
+        _ => None,
+    });
+    let casts = builtin::casts().iter().filter(|cast| (cast.source, cast.method, cast.context) == (base, b'b', b'i'));
+    let mut coercible = Vec::from_iter(casts.map(|cast| cast.target));
+    coercible.sort_by_key(|target| *target != oid::TEXT);
+    [base].into_iter().chain(polymorphic).chain(coercible).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_type_has_the_default_class_of_what_it_is_coercible_to() {
+        let default = |method: &str, extension: Option<&str>, of: u32| {
+            let classes = Vec::from_iter(of_method(method).filter(|own| own.extension.is_none() || own.extension == extension));
+            default_among(&classes, of).map(|class| class.name.as_str())
+        };
+        assert_eq!(default("btree", None, oid::VARCHAR), Some("text_ops"));
+        assert_eq!(default("gin", None, oid::TEXT_ARRAY), Some("array_ops"));
+        assert_eq!(default("gin", None, oid::INT4), None);
+        assert_eq!(default("gist", None, oid::INET), None);
+        assert_eq!(default("gist", Some("btree_gist"), oid::INET), Some("gist_inet_ops"));
+    }
+}
