@@ -2,7 +2,7 @@
 //! extensions.
 
 use pg::{
-    Dependency, DependencyKind, ObjectKind, Value,
+    ObjectKind, Value,
     dependencies::{PG_CAST, PG_EXTENSION, PG_OPERATOR},
     type_members::{TypeCast, TypeOperator, is_member_function},
 };
@@ -48,15 +48,16 @@ pub(super) fn casts(snapshot: &CatalogSnapshot) -> SqlResult<pg::Rows> {
     Ok(members(snapshot)?.1.into_iter().map(row).collect())
 }
 
-/// Returns the dependencies that make the operators and casts members of their extensions, so that pg_dump omits them.
-pub(super) fn dependencies(snapshot: &CatalogSnapshot) -> SqlResult<Vec<Dependency>> {
+/// Returns the rows of `pg_depend` that make them members of their extensions, so that pg_dump omits them.
+pub(super) fn dependencies(snapshot: &CatalogSnapshot) -> SqlResult<pg::Rows> {
     let (operators, casts) = members(snapshot)?;
     let operators = operators.iter().map(|operator| Address::new(PG_OPERATOR, operator.oid));
     let all = operators.chain(casts.iter().map(|cast| Address::new(PG_CAST, cast.oids[0])));
     let dependency = |dependent: Address| {
         let extension = snapshot.object(pg::oids::object_of(dependent.oid)?)?.extension?;
-        let referenced = Address::new(PG_EXTENSION, oids::view(extension));
-        Some(Dependency { dependent, referenced, kind: DependencyKind::Extension })
+        let addresses = [(dependent.class, dependent.oid), (PG_EXTENSION, oids::view(extension))];
+        let values = addresses.into_iter().flat_map(|(class, oid)| [Value::Oid(class), Value::Oid(oid), Value::Int4(0)]);
+        Some(Vec::from_iter(values.chain([Value::Char(b'e')])))
     };
     Ok(all.filter_map(dependency).collect())
 }

@@ -535,6 +535,13 @@ impl AnalyzerCatalog {
         self.class_or_family(id).or_else(|| seen(self.catalog(), id))
     }
 
+    /// Returns the schema of the multirange type that belongs to the range type `id`.
+    pub fn multirange_schema(&self, id: u32) -> Option<&str> {
+        let row = self.catalog().types().find(|row| object_of(row.oid) == Some(id) && is_multirange(row))?;
+        let own = self.catalog().schema(row.namespace).map(|schema| schema.name.as_str());
+        own.or((row.namespace == oids::PUBLIC).then_some("public"))
+    }
+
     /// Adds the objects whose definitions are generated to the result of [`entries`].
     fn with_generated(&self, mut found: BTreeMap<(bool, u32), Vec<Entry>>) -> BTreeMap<(bool, u32), Vec<Entry>> {
         for (id, text) in self.generated_rows().into_iter().filter_map(|(oid, text)| Some((object_of(oid)?, text))) {
@@ -585,6 +592,7 @@ impl AnalyzerCatalog {
         defined.result.map_err(pg15::worded)?;
         if matches!(node, Node::CreateRangeStmt(_)) {
             self.check_range_collation(&changed)?;
+            super::operator_classes::check_range_classes(&changed)?;
         }
         self.set_domain_collation(&changed, collation);
         detached.map_or(Ok(()), |detached| detached.attach(&mut changed))?;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use rupg_analyze::Env;
 use rupg_catalog::{
-    AmOp, AmProc, Catalog, DepKind, ObjRef, OpFamily, PG_AMOP, PG_AMPROC, PG_OPCLASS, PG_OPFAMILY, PG_PROC, PG_TYPE,
+    AmOp, AmProc, Catalog, DepKind, ObjRef, OpFamily, PG_AMOP, PG_AMPROC, PG_OPCLASS, PG_OPFAMILY, PG_PROC, PG_TYPE, RangePart,
 };
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin::{self, Named};
@@ -152,6 +152,15 @@ fn check_members(catalog: &Catalog, family: u32) -> Result<()> {
     indexes.into_iter().find(|(_, has_duplicate)| *has_duplicate).map_or(Ok(()), |(index, _)| {
         Err(Error::new(SqlState::UNIQUE_VIOLATION, format!("duplicate key value violates unique constraint \"{index}\"")))
     })
+}
+
+/// Fails with 0A000 if a range type has a user-defined operator class for its bounds.
+pub(super) fn check_range_classes(catalog: &Catalog) -> Result<()> {
+    let has_user_class = |row: &rupg_catalog::Type| match &row.range {
+        Some(RangePart::Range(range)) => user_class(catalog, range.subopc).is_some(),
+        _ => false,
+    };
+    if catalog.types().any(has_user_class) { Err(not_yet("a range type with a user-defined operator class")) } else { Ok(()) }
 }
 
 impl AnalyzerCatalog {

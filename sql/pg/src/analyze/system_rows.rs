@@ -64,7 +64,7 @@ fn correct(column: &str, oid: u32, value: &mut Value) -> bool {
         ("opfname", _) => return !LATER_FAMILIES.contains(&oid),
         ("aggfnoid", _) => return !is_later,
         ("amproc", Value::Oid(function)) if is_later => {
-            let earlier = EARLIER_HASH_FUNCTIONS.iter().find(|(later, _)| later == function);
+            let earlier = EARLIER_HASH_FUNCTIONS.iter().find(|(later, _)| *later == *function);
             let Some((_, earlier)) = earlier else { return false };
             *function = *earlier;
         }
