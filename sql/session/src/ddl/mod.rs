@@ -52,6 +52,7 @@ pub mod object;
 mod operator_class;
 pub mod owner;
 pub mod partition;
+pub mod partition_constraint;
 pub mod partition_index;
 pub mod placement;
 pub mod policy;
@@ -70,6 +71,7 @@ pub mod template;
 pub mod truncate;
 pub mod type_name;
 pub mod typed_table;
+mod upgrade;
 pub mod validate;
 
 use std::{collections::BTreeMap, sync::Arc};
