@@ -179,7 +179,8 @@ pub fn groups(ids: impl Iterator<Item = u32>, snapshot: &CatalogSnapshot) -> Sql
     Vec::from_iter(ids).chunk_by(|a, b| place(*a) == place(*b)).map(make).collect()
 }
 
-fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
+/// Returns one analyser catalog for all the objects or tables with these ids.
+pub(crate) fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
     let mut wanted = RequestedObjects { runs: false, ..RequestedObjects::new("", snapshot) };
     for id in &ids {
         wanted.by_id(*id);
@@ -247,6 +248,15 @@ pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<An
     wanted.names()
 }
 
+/// Returns the analyser's catalog for a [`pg::OperatorClassStatement`], which has all operator classes and families.
+pub fn for_operator_classes(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
+    let mut wanted = RequestedObjects::defining(sql, snapshot);
+    let all = [ObjectKind::OperatorFamily, ObjectKind::OperatorClass].into_iter().flat_map(|kind| snapshot.of_kind(kind));
+    all.for_each(|object| wanted.object(object));
+    wanted.follow();
+    wanted.names()
+}
+
 /// Returns the analyser catalog for a DDL statement that changes existing objects. It contains the objects that the
 /// statement names, and all objects that depend on them.
 pub fn for_change(statement: &pg::ParsedStatement, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
@@ -254,6 +264,7 @@ pub fn for_change(statement: &pg::ParsedStatement, snapshot: &CatalogSnapshot) -
     let words = words(text);
     let named = snapshot.candidates_in(&words).into_iter().filter_map(|id| snapshot.object(id));
     let named = named.filter(|object| object.kind != ObjectKind::Schema && names_object(text, &words, object));
+    let named = named.filter(|object| snapshot.searched().begins_with_temporary || !needs_schema(&words, object));
     let changed = with_users(named.map(|object| object.id), snapshot);
     changed.iter().for_each(|id| wanted.by_id(*id));
     wanted.unnamed();
@@ -278,6 +289,15 @@ fn names_object(text: &str, words: &BTreeSet<String>, object: &Object) -> bool {
         ObjectKind::Operator => names.any(|name| text.contains(name) || words.contains(name)),
         _ => names.any(|name| has_name(text, words, name)),
     }
+}
+
+/// Returns true for a temporary function or operator if a text with these `words` names no temporary schema. The search
+/// path never finds such an object (PostgreSQL manual, `search_path`).
+fn needs_schema(words: &BTreeSet<String>, object: &Object) -> bool {
+    matches!(object.kind, ObjectKind::Function | ObjectKind::Operator)
+        && object.schema.starts_with(TEMPORARY)
+        && !words.contains("pg_temp")
+        && !words.contains(&object.schema)
 }
 
 /// Returns the ids in `first` and all ids that are transitively reachable from them through `step`.
@@ -332,9 +352,13 @@ impl<'a> RequestedObjects<'a> {
     }
 
     /// Adds the objects that a statement can use without naming them: casts, and text search objects, which a setting
-    /// or a column may name.
+    /// or a column may name. `satisfies_hash_partition` may get the oid of any partitioned table.
     fn unnamed(&mut self) {
-        let snapshot = self.snapshot;
+        let (snapshot, function) = (self.snapshot, pg::SATISFIES_HASH_PARTITION.as_bytes());
+        let has_call = |text: &String| text.as_bytes().windows(function.len()).any(|own| own.eq_ignore_ascii_case(function));
+        if self.runs && self.texts.iter().any(has_call) {
+            snapshot.tables().filter(|table| table.family.partitioned_by.is_some()).for_each(|table| self.one(table));
+        }
         let all = TEXT_SEARCH.into_iter().chain([ObjectKind::Cast]).flat_map(|kind| snapshot.of_kind(kind));
         all.for_each(|object| self.object(object));
     }
@@ -429,7 +453,7 @@ impl<'a> RequestedObjects<'a> {
         // `pg_relation_size` and similar functions take a `regclass` argument without an explicit cast, so a text that
         // calls them may refer to any relation.
         self.speaks |= words.iter().any(|word| word.starts_with("pg_") && word.ends_with("_size"));
-        self.speaks |= words.iter().any(|word| word.starts_with("pg_partition_"));
+        self.speaks |= words.iter().any(|word| word.starts_with("pg_partition_") || word == "pg_filenode_relation");
         self.names_collations |= words.iter().any(|word| spoken_kind(word) == Some(ObjectKind::Collation));
         if words.contains(cluster::FLAREDB) {
             let views = words
@@ -462,7 +486,11 @@ impl<'a> RequestedObjects<'a> {
         let is_near = |object: &Object| {
             object.rule_of.and_then(|id| snapshot.by_id(id)).is_none_or(|table| is_named(&table.name))
         };
-        let named = |object: &&Object| names_object(text, &words, object) && is_near(object);
+        // With `pg_temp` first on the search path, a definition without a schema may replace a temporary function.
+        let may_replace = self.constraints && snapshot.searched().begins_with_temporary;
+        let named = |object: &&Object| {
+            names_object(text, &words, object) && is_near(object) && (may_replace || !needs_schema(&words, object))
+        };
         for id in snapshot.candidates_in(&words) {
             snapshot.by_id(id).into_iter().filter(|table| is_named(&table.name)).for_each(|table| self.table(table));
             snapshot.object(id).into_iter().filter(named).for_each(|object| self.object(object));
@@ -591,6 +619,10 @@ fn with_relations(mut names: AnalyzerCatalog, snapshot: &CatalogSnapshot) -> Sql
     }
     for view in snapshot.of_kind(ObjectKind::View) {
         names.add_name(oids::view(view.id), &view.schema, &view.name)?;
+    }
+    for toast in snapshot.tables().filter_map(|table| crate::toast::ToastTable::of(table)) {
+        let schema = toast.schema();
+        toast.relations().iter().try_for_each(|(oid, name)| names.add_name(*oid, &schema, name))?;
     }
     Ok(names)
 }

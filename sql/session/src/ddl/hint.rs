@@ -6,7 +6,7 @@ use catalog::{
     annotation::{AnnotationKind, WHOLE},
     descriptor::{ExpressionIndex, HASH_SHARDS, MAX_HASH_SHARDS},
     error::{SqlError, SqlResult, SqlState},
-    system::{indexes, oids, opclasses},
+    system::{indexes, oids},
 };
 use pg::ddl::{CreateIndex, Hint, Parameter};
 
@@ -22,9 +22,11 @@ fn invalid(message: String) -> SqlError {
 /// Sets and resets storage parameters of the table or of an index, among them those of [placement](catalog::placement).
 /// Fails with 22023 for an unknown parameter or an invalid value.
 pub fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]) -> SqlResult<()> {
-    let mut hints = Vec::new();
+    let (mut hints, mut of_toast) = (Vec::new(), Vec::new());
     for (name, value) in said {
-        if !(part == WHOLE && table.set_placement(name, value.as_deref())?) {
+        if let Some(name) = name.strip_prefix("toast.").filter(|_| part == WHOLE) {
+            of_toast.push((name.to_owned(), value.clone()));
+        } else if !(part == WHOLE && table.set_placement(name, value.as_deref())?) {
             hints.push((name.clone(), value.clone()));
         }
     }
@@ -34,6 +36,12 @@ pub fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "tables declared WITH OIDS are not supported"));
     }
     hints.retain(|(name, _)| name != "oids");
+    let known = Vec::from_iter(TABLE.iter().copied().filter(|(name, _)| storage_parameters::is_of_toast(name)));
+    storage_parameters::check(&of_toast, &known)?;
+    // As in PostgreSQL, a table without a TOAST table forgets these parameters.
+    if !of_toast.is_empty() && catalog::toast::ToastTable::of(table).is_some() {
+        update_list(table, (AnnotationKind::ToastParameters, WHOLE), &of_toast, TABLE)?;
+    }
     update_list(table, (AnnotationKind::Parameters, part), &hints, if part == WHOLE { TABLE } else { BTREE })
 }
 
@@ -65,6 +73,7 @@ pub fn set_compression(table: &mut TableDescriptor, at: usize, method: Option<St
 pub fn of_primary_key(table: &mut TableDescriptor, included: &[u32], hints: &[String]) {
     table.annotate_list(AnnotationKind::KeyIncluded, WHOLE, &Vec::from_iter(included.iter().map(u32::to_string)));
     table.annotate_list(AnnotationKind::KeyParameters, WHOLE, hints);
+    table.annotate(AnnotationKind::IndexColumnNames, WHOLE, None);
 }
 
 /// Splits an index's WITH clause into the number of hash shards (0 for none) and the other parameters. Fails with 22023
@@ -93,8 +102,7 @@ pub fn of_constraint(said: &[Parameter]) -> SqlResult<(u8, Vec<String>)> {
 /// Applies SET and RESET of storage parameters to a list of `name=value` strings.
 fn with_parameters(mut all: Vec<String>, said: &[Parameter], known: Definitions) -> SqlResult<Vec<String>> {
     storage_parameters::check(said, known)?;
-    // FlareDB has no TOAST tables, to which the parameters with that prefix would belong.
-    for (name, value) in said.iter().filter(|(name, _)| !name.starts_with("toast.")) {
+    for (name, value) in said {
         all.retain(|own| own.split('=').next() != Some(name));
         all.extend(value.as_ref().map(|value| format!("{name}={}", value.trim())));
     }
@@ -193,9 +201,10 @@ pub fn check_class_parameters(key: &pg::ddl::IndexKey, method: &str) -> SqlResul
 /// the last one in `table.indexes`.
 pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlResult<()> {
     let Some(id) = table.indexes.last().map(|index| index.id) else { return Ok(()) };
-    let classes = create.keys.iter().map(|key| key.class.as_ref().map(|class| class.name.clone()));
-    let classes =
-        Vec::from_iter(classes.map(|class| class.filter(|name| opclasses::is_optional(name)).unwrap_or_default()));
+    let classes = Vec::from_iter(create.keys.iter().map(|key| key.class.as_ref().map(ToString::to_string).unwrap_or_default()));
+    if classes.iter().any(|class| class.contains(',')) {
+        return Err(SqlError::unsupported("an operator class in a schema whose name has a comma"));
+    }
     table.annotate(
         AnnotationKind::OperatorClasses,
         id,
