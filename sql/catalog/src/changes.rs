@@ -78,8 +78,14 @@ impl CatalogChanges {
                 && object.extension.is_some()
                 && matches!(&*object.name, "halfvec" | "ltree")
         };
+        let annotates_constraint = |object: &Object| {
+            let is_annotation =
+                |text: &String| text.starts_with("COMMENT ON CONSTRAINT ") || text.ends_with(" NOT VALID");
+            object.kind == ObjectKind::Type && object.statements.iter().any(is_annotation)
+        };
         let roles = self.roles.as_deref();
         let uses = [
+            (Feature::ExtendedObjects, self.put_objects.iter().any(annotates_constraint)),
             (Feature::HashShardedIndexes, self.put.iter().any(is_sharded)),
             (Feature::ExtensionTypes, self.put_objects.iter().any(is_new_type)),
             (
@@ -89,7 +95,10 @@ impl CatalogChanges {
             (Feature::VectorIndexes, self.put.iter().any(has_vector_index)),
             (Feature::SystemSettings, roles.is_some_and(|roles| !roles.system_settings.is_empty())),
             (Feature::NamespaceGrants, roles.is_some_and(|roles| !roles.namespace_grants.is_empty())),
-            (Feature::ExtendedObjects, self.put_objects.iter().any(|object| object.kind.has_generated_definition())),
+            (
+                Feature::ExtendedObjects,
+                self.put_objects.iter().any(|own| own.kind.has_generated_definition() && own.is_bindable()),
+            ),
             (Feature::Collations, self.uses_collations()),
         ];
         uses.into_iter().filter_map(|(feature, is_used)| is_used.then_some(feature)).collect()

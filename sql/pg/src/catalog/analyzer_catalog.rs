@@ -38,7 +38,7 @@ pub struct AnalyzerCatalog {
     /// analysed against this copy, so that the growing catalog need not be cloned for each table.
     before_tables: Option<Arc<AnalyzerCatalog>>,
     /// The collations of the database, of columns and of domains, and the user-defined ones.
-    pub(crate) collations: super::collations::Collations,
+    pub(crate) collations: super::collations::CollationCatalog,
 }
 
 /// A column of a new table.
@@ -147,6 +147,9 @@ impl AnalyzerCatalog {
         }
         for (oid, namespace) in self.catalog.operators().filter_map(|operator| alias(operator.oid)) {
             names.catalog_mut().alter_operator(oid, |operator| operator.namespace = namespace)?;
+        }
+        for (oid, namespace) in self.catalog.opclasses().filter_map(|class| alias(class.oid)) {
+            names.catalog_mut().alter_opclass(oid, |class| class.namespace = namespace);
         }
         names.collations.shows_ids = true;
         names.forget_types();

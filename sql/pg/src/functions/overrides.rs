@@ -19,17 +19,17 @@ use rupg_types::{
 use crate::{
     AnalyzerCatalog, Host, SqlState,
     catalog::bivariate,
-    compat::{column_definitions, nested_domains, partition_keys, pg15, text_search},
+    compat::{column_definitions, nested_domains, pg15, text_search},
     extensions,
     functions::{
         check_table, collations,
-        collations::Cases,
+        collations::CharacterRules,
         information_schema, json_rows,
         json_rows::{FORMS, Signature},
-        partition_tree, sizes,
+        partition_classes, partition_tree, sizes,
     },
     oids::OWN_FUNCTIONS,
-    parse::{json_subscripts, number_syntax, regex_locale, walk},
+    parse::{cast_marks, json_subscripts, number_syntax, regex_locale, walk},
 };
 
 /// The oid of an internal schema that is searched before `pg_catalog`. Some of FlareDB's versions of built-in functions
@@ -128,6 +128,7 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (3296, Implementation::Called(|_, _| Ok(Value::Float8(0.0)))),
     (3715, Implementation::TextTokens),
     (3716, Implementation::TextTokens),
+    (super::float_moments::COMBINE, Implementation::Called(super::float_moments::combine)),
     (NUMBER_INPUT, Implementation::Called(pg15::number_input)),
     (1707, Implementation::Pg15(|arguments| pg15::rescaled(arguments, true))),
     (1709, Implementation::Pg15(|arguments| pg15::rescaled(arguments, false))),
@@ -136,7 +137,14 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (1181, Implementation::Called(|_, _| Ok(Value::Int4(0)))),
     (CURRENT_SCHEMA, Implementation::Called(|call, _| Ok(current_schema(call.session)))),
     (1403, Implementation::Called(current_schemas)),
-    (5028, Implementation::Called(in_hash_partition)),
+    (cast_marks::OPERAND_OID, Implementation::Called(|_, given| Ok(given.first().cloned().unwrap_or(Value::Null)))),
+    (cast_marks::RESULT_OID, Implementation::Called(|_, given| Ok(given.first().cloned().unwrap_or(Value::Null)))),
+    (partition_classes::SATISFIES, Implementation::Called(partition_classes::satisfies)),
+    (partition_classes::CHECKED, Implementation::Called(|call, given| partition_classes::checked(call, given, false))),
+    (
+        partition_classes::CHECKED_VARIADIC,
+        Implementation::Called(|call, given| partition_classes::checked(call, given, true)),
+    ),
     (320, Implementation::Pg15(pg15::width_bucket)),
     (2170, Implementation::Pg15(pg15::width_bucket)),
     (1738, Implementation::Pg15(pg15::power)),
@@ -378,6 +386,8 @@ pub(crate) fn register() {
             json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT),
         ));
         builtin::add_system_proc(super::current_of::row(OWN_FUNCTIONS, HANDED_OUT));
+        cast_marks::rows(OWN_FUNCTIONS, HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
+        partition_classes::rows(HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
         super::column_size::stored_row(HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
         builtin::add_system_proc(ProcRow {
             oid: OWN_FUNCTIONS + MATCH_ARRAY,
@@ -418,6 +428,11 @@ fn replace_in_check(check: &mut Expr, domain: u32, names: &AnalyzerCatalog) {
 /// Redirects the calls of built-in functions in an expression to FlareDB's own versions, where it has them.
 pub(crate) fn replace_calls(expr: &mut Expr) {
     expr.each_mut(0, &mut |expr, _| {
+        while let ExprKind::Func(call) = &mut expr.kind
+            && [cast_marks::OPERAND_OID, cast_marks::RESULT_OID].contains(&call.oid.wrapping_sub(OWN_FUNCTIONS))
+        {
+            *expr = call.args.swap_remove(0);
+        }
         // FlareDB's version of `unnest` is needed only for an array of rows, which the rupg library's version fails to
         // expand into columns in FROM.
         let gives_rows = expr.ty == RECORD || builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
@@ -523,9 +538,9 @@ pub(crate) fn call(
     }
     let oid = original(function);
     let (arguments, cases) = collations::of_call(function, arguments);
-    let is_c = cases == Cases::Ascii;
+    let is_c = cases == CharacterRules::Ascii;
     let call = &Call { args: call.args.get(..arguments.len()).unwrap_or(call.args), ..*call };
-    let arguments = if is_c { Cow::Borrowed(arguments) } else { regex_locale::arguments(oid, arguments)? };
+    let arguments = with_locale_pattern(oid, arguments, cases)?;
     let arguments = &*arguments;
     if regex_locale::takes_pattern(oid) {
         crate::parse::back_references::check(arguments)?;
@@ -540,7 +555,9 @@ pub(crate) fn call(
     };
     let value = match replacement(oid) {
         Some(Implementation::Text(_) | Implementation::Caseless) if is_c => newer()?,
-        Some(Implementation::Text(_)) if let (Cases::Of(collator), [Value::Text(text)]) = (cases, arguments) => {
+        Some(Implementation::Text(_))
+            if let (CharacterRules::Of(collator), [Value::Text(text)]) = (cases, arguments) =>
+        {
             Value::Text(match oid {
                 LOWER => collator.lower(text)?,
                 UPPER => collator.upper(text)?,
@@ -602,21 +619,20 @@ fn value(function: u32, arguments: &[Value], around: &CallEnvironment<'_>) -> Re
     }
 }
 
-/// Implements `satisfies_hash_partition(parent, modulus, remainder, key …)`.
-fn in_hash_partition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let number = |at: usize| arguments.get(at).and_then(Value::as_i64).and_then(|number| u64::try_from(number).ok());
-    let (Some(modulus), Some(remainder)) = (number(1).filter(|modulus| *modulus > 0), number(2)) else {
-        return Ok(Value::Bool(false));
-    };
-    let key: Vec<(u32, Value)> = call.args.iter().copied().zip(arguments.iter().cloned()).skip(3).collect();
-    Ok(Value::Bool(partition_keys::hash(key)? % modulus == remainder))
+/// Returns the arguments of a function, with its regular expression, if any, adapted to the character classes of `rules`.
+fn with_locale_pattern(function: u32, arguments: &[Value], rules: CharacterRules) -> Result<Cow<'_, [Value]>> {
+    match rules {
+        CharacterRules::Ascii => Ok(Cow::Borrowed(arguments)),
+        CharacterRules::Of(collator) => regex_locale::pattern_arguments(function, arguments, collator.is_icu()),
+        CharacterRules::Unicode => regex_locale::arguments(function, arguments),
+    }
 }
 
 /// Lower-cases the operands of ILIKE, for the rupg library's version of it, which knows only ASCII letters.
-fn lowered(operands: &[Value], cases: Cases) -> Result<Vec<Value>> {
+fn lowered(operands: &[Value], cases: CharacterRules) -> Result<Vec<Value>> {
     let one = |value: &Value| match (value, cases) {
-        (Value::Text(text), Cases::Unicode) => Ok(Value::Text(text.chars().map(text_search::lower).collect())),
-        (Value::Text(text), Cases::Of(collator)) => collator.lower(text).map(Value::Text),
+        (Value::Text(text), CharacterRules::Unicode) => Ok(Value::Text(text.chars().map(text_search::lower).collect())),
+        (Value::Text(text), CharacterRules::Of(collator)) => collator.lower(text).map(Value::Text),
         _ => Ok(value.clone()),
     };
     operands.iter().map(one).collect()
@@ -673,7 +689,7 @@ fn elements(arguments: &[Value]) -> Result<Vec<Value>> {
 
 /// Evaluates `text op ANY (patterns)` or `text op ALL (patterns)`. The arguments are the text, the pattern array, the
 /// oid of the operator's function, and a flag that is true for ANY.
-fn match_array(call: &Call<'_>, arguments: &[Value], cases: Cases) -> Result<Value> {
+fn match_array(call: &Call<'_>, arguments: &[Value], cases: CharacterRules) -> Result<Value> {
     let [text, Value::Array(patterns), Value::Oid(function), Value::Bool(any)] = arguments else {
         return Ok(Value::Null);
     };
@@ -684,9 +700,9 @@ fn match_array(call: &Call<'_>, arguments: &[Value], cases: Cases) -> Result<Val
             result = Value::Null;
             continue;
         };
-        let (pair, is_c) = ([text.clone(), pattern.clone()], cases == Cases::Ascii);
+        let pair = [text.clone(), pattern.clone()];
         let pair = if ILIKE.contains(function) { lowered(&pair, cases)? } else { pair.into() };
-        let pair = if is_c { Cow::Borrowed(&pair[..]) } else { regex_locale::arguments(*function, &pair)? };
+        let pair = with_locale_pattern(*function, &pair, cases)?;
         if regex_locale::takes_pattern(*function) {
             crate::parse::back_references::check(&pair)?;
         }
@@ -699,11 +715,7 @@ fn match_array(call: &Call<'_>, arguments: &[Value], cases: Cases) -> Result<Val
 
 /// Upper-cases a letter like `towupper`, which always returns one character: ß is unchanged.
 fn upper(letter: char) -> char {
-    let mut upper = letter.to_uppercase();
-    match (upper.next(), upper.next()) {
-        (Some(one), None) => one,
-        _ => letter,
-    }
+    crate::collation::LetterRules::Unicode.upper(letter)
 }
 
 fn capitalized(text: &str) -> String {

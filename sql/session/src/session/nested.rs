@@ -268,7 +268,9 @@ impl StatementHost for SessionHost<'_> {
     ) -> pg::Result<()> {
         let query = self.cached_query(statement)?;
         self.query_request(query, |session| {
-            let options = self.nested_options(session, statement, scope)?;
+            // A cursor that locks rows locks only those that are fetched.
+            let demand = if query.locks_rows { Demand::About(1) } else { Demand::All };
+            let options = QueryOptions { demand, ..self.nested_options(session, statement, scope)? };
             let running = session.start_query(query.for_cursor(), parameters.to_vec(), options)?;
             session.open_cursor(name.to_owned(), running, scroll)
         })
@@ -315,7 +317,7 @@ impl Session {
 
     /// Fails with 25001 in a transaction block and in a function. `command` names the statement for the message.
     pub(super) fn check_top_level(&self, command: &str) -> SqlResult<()> {
-        let place = match (self.in_block(), self.is_in_function()) {
+        let place = match (self.in_block() || self.in_implicit_block(), self.is_in_function()) {
             (true, _) => "run inside a transaction block",
             (false, true) => "be executed from a function",
             (false, false) => return Ok(()),
