@@ -1,6 +1,7 @@
 //! Parsing with PostgreSQL's grammar, and the parsed forms of utility statements other than DDL.
 
 pub(crate) mod back_references;
+pub(crate) mod cast_marks;
 pub(crate) mod collate;
 pub mod copy;
 pub mod cursor;
