@@ -198,6 +198,9 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
                 rows.amend(&[("attcollation", super::table::oid(pg::collation::C))]);
             }
         }
+        if !relation.is_view {
+            push_all(&mut rows, relation.oid, &SYSTEM_COLUMNS);
+        }
     }
     for index in super::system_indexes::ALL.iter() {
         for (number, (name, of)) in (1..).zip(index.columns()) {
@@ -206,9 +209,6 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
             if oids::collation_of(column_type.pg_type) != 0 {
                 rows.amend(&[("attcollation", oid(pg::collation::C))]);
             }
-        }
-        if !relation.is_view {
-            push_all(&mut rows, relation.oid, &SYSTEM_COLUMNS);
         }
     }
     ToastTable::of_system_tables().for_each(|toast| push_toast(&mut rows, toast));
