@@ -58,7 +58,9 @@ impl CatalogSnapshot {
     fn has_changed(&self, earlier: &CatalogSnapshot, oid: u32) -> bool {
         let Some(id) = descriptor_id(oid) else { return false };
         let [before, now] = [earlier, self].map(|catalog| {
-            let parts = catalog.users_of(id).filter(|part| matches!(part.kind, ObjectKind::Trigger | ObjectKind::Rule));
+            let parts = catalog
+                .users_of(id)
+                .filter(|part| matches!(part.kind, ObjectKind::Trigger | ObjectKind::Rule | ObjectKind::Statistics));
             let protection = catalog.securable(oid).map(|object| catalog.protection(&object));
             let policy_user =
                 catalog.by_id(id).filter(|table| table.family.row_security).map(|_| catalog.searched().actor);

@@ -65,7 +65,7 @@ pub use analyze::{
 };
 pub use analyze::{
     casts::REPLACES_CONVERSION,
-    generated_definitions::{STATISTICS_COLUMNS, STATISTICS_DEFINITION, STATISTICS_EXPRESSIONS},
+    generated_definitions::{STATISTICS_COLUMNS, STATISTICS_DEFINITION, STATISTICS_EXPRESSIONS, StatisticsDefinition},
 };
 pub use catalog::{
     aliases, analyzer_catalog,
@@ -90,6 +90,7 @@ pub use deparse::{
 };
 pub use encoding::Encoding;
 pub use functions::current_of::NAME as CURRENT_OF;
+pub use functions::statistics;
 pub use functions::{
     call_scope,
     call_scope::CallScope,

@@ -29,8 +29,6 @@ use crate::{
 };
 
 const SEARCH_PATH: &str = "search_path";
-/// Settings that a function's SET clause may not change.
-const FIXED_SETTINGS: [&str; 2] = ["role", "session_authorization"];
 /// The names of the settings that control how values are parsed and formatted, spelled as in `pg_proc.proconfig`.
 /// Without a session they are fixed by the [`SessionSnapshot`], so a function's SET clause cannot change them.
 const VALUE_SETTINGS: [&str; 6] =
@@ -453,16 +451,10 @@ impl rupg_analyze::Env for Runtime<'_> {
     fn check_function_bodies(&self) -> bool {
         self.facts.check_bodies
     }
-    /// Converts a SET clause of CREATE FUNCTION. Fails with 0A000 for `role` and `session_authorization`.
+    /// Converts a SET clause of CREATE FUNCTION.
     fn function_setting(&self, set: &rupg_sql::nodes::VariableSetStmt) -> Result<(String, Option<String>)> {
         let Assignment { name, value } = Assignment::of(set)?;
-        let name = name.unwrap_or_default();
-        if FIXED_SETTINGS.contains(&name.as_str()) {
-            let message = format!("SET {name} of a function is not supported yet");
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-        }
-        let spelling = VALUE_SETTINGS.into_iter().find(|known| known.eq_ignore_ascii_case(&name));
-        Ok((spelling.map_or(name, str::to_owned), value))
+        Ok((settings::spelling(&name.unwrap_or_default()).to_owned(), value))
     }
     fn push_function_settings(&self, config: &[String]) -> Result<()> {
         let said = config.iter().find_map(|setting| setting.strip_prefix(SEARCH_PATH)?.strip_prefix('='));

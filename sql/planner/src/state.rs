@@ -127,6 +127,10 @@ impl AccessCatalog for PlannerState<'_> {
         self.request.statement.names()
     }
 
+    fn snapshot(&self) -> &CatalogSnapshot {
+        self.request.catalog
+    }
+
     fn runtime(&self) -> &Runtime<'_> {
         self.request.runtime
     }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use catalog::{TableDescriptor, system::oids};
+use catalog::TableDescriptor;
 
 use crate::{
-    counters::{Counter, Counters},
+    counters::{Counter, SessionCounters},
     old_snapshot::OldSnapshot,
 };
 
@@ -53,21 +53,21 @@ pub struct Reader {
     /// The tables that were rewritten after the transaction's snapshot. Each entry has the table's storage id, the rows
     /// to add and hide when reading it, and the transaction handle to read it through.
     old_snapshots: Vec<(u32, Arc<OldSnapshot>, kv::Txn)>,
-    counters: Arc<Counters>,
+    counters: Arc<SessionCounters>,
 }
 
 impl Reader {
     /// Creates a reader that reads all tables through the transaction `main`.
-    pub fn new(main: kv::Txn, counters: Arc<Counters>) -> Self {
+    pub fn new(main: kv::Txn, counters: Arc<SessionCounters>) -> Self {
         Reader { main, unpublished: None, enclosing: OpenFills::default(), old_snapshots: Vec::new(), counters }
     }
-    /// Adds `count` to this node's statistics counter for the object `oid`.
+    /// Adds `count` to the session's statistics counter for the object `oid`.
     pub fn count(&self, counter: Counter, oid: u32, count: usize) {
         self.counters.add(counter, oid, count as u64);
     }
     /// Counts rows that were written to a table.
     pub fn wrote(&self, counter: Counter, table: &TableDescriptor, rows: usize) {
-        self.count(counter, oids::of(table.id), rows);
+        self.counters.wrote(counter, table, rows as u64);
     }
     /// Returns a copy of this reader that counts its round trips to the stores in `trips`.
     pub fn counting(&self, trips: &kv::RoundTrips) -> Self {

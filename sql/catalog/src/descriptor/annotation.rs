@@ -18,6 +18,8 @@ pub enum AnnotationKind {
     Cluster = 3,
     /// A column's `attstattarget`.
     Statistics = 4,
+    /// The `attstattarget` of each column of an index, comma-separated. The annotation's `part` is the index's oid.
+    IndexStatistics = 57,
     /// A column's `attstorage`.
     Storage = 5,
     /// A column's `attcollation`, if it is not that of its built-in type.
@@ -95,6 +97,12 @@ impl TableDescriptor {
     pub fn key_included(&self) -> Vec<usize> {
         let position = |id: &str| self.columns.iter().position(|column| id.parse() == Ok(column.id));
         self.annotations(AnnotationKind::KeyIncluded, WHOLE).filter_map(position).collect()
+    }
+
+    /// Returns the statistics target of the column at position `at` of the index with this oid; -1 for the default.
+    pub fn index_statistics_target(&self, index: u32, at: usize) -> i32 {
+        let target = self.annotations(AnnotationKind::IndexStatistics, index).nth(at);
+        target.and_then(|target| target.parse().ok()).unwrap_or(-1)
     }
 
     /// Sets an annotation to a comma-separated list, or removes it if there are no items.

@@ -26,6 +26,19 @@ impl ReferencedRoutines {
         }
     }
 
+    /// Collects the functions and operators that the statements of `object` may call, which name them in full.
+    pub fn of_object(object: &Object, catalog: &CatalogSnapshot) -> Self {
+        let candidates = catalog.candidates_in(&words(&object.statements.join(" ")));
+        ReferencedRoutines {
+            named: object.objects.iter().copied().collect(),
+            objects: with_callees(
+                candidates.iter().chain(&object.objects).filter_map(|id| catalog.object(*id)),
+                catalog,
+            ),
+            ..ReferencedRoutines::of(iter::empty(), catalog)
+        }
+    }
+
     /// Collects the functions, operators and relations that a table's expressions reference.
     pub fn of_table(table: &TableDescriptor, catalog: &CatalogSnapshot) -> Self {
         let mut callable = ReferencedRoutines::of(table.expressions(), catalog);

@@ -253,6 +253,10 @@ pub async fn write(
     let mut others = Vec::from_iter(written(&changes).into_iter().map(|row| row.key));
     others.push(journal::slot(known.version + 1));
     others.extend(garbage::note_keys(&changes));
+    let is_statistics = |id: &&u32| known.object(**id).is_some_and(|object| object.kind == pg::ObjectKind::Statistics);
+    let statistics = changes.dropped_objects.iter().filter(is_statistics);
+    let statistics = Vec::from_iter(statistics.map(|id| statistics_key(OBJECT_STATISTICS, *id)));
+    others.extend(statistics.iter().cloned());
     others.extend(changes.ended_values.iter().map(|id| id_key(SEQUENCE_VALUES, *id)));
     let mut stored = locked(txn, [version_key()].into_iter().chain(records).chain(others).collect()).await?.into_iter();
     let newest = version_of(stored.next().flatten())?;
@@ -276,6 +280,7 @@ pub async fn write(
     set_counter(txn, CATALOG_VERSION, newest + 1)?;
     let version = journal::write(txn, newest + 1, written(&changes))?;
     changes.ended_values.iter().try_for_each(|id| txn.delete(id_key(SEQUENCE_VALUES, *id)))?;
+    statistics.into_iter().try_for_each(|key| txn.delete(key))?;
     garbage::put(txn, owner, &changes)?;
     Ok(version)
 }
@@ -449,11 +454,13 @@ pub fn rows_of(storage_id: u32) -> KeyRange {
 pub const SUMMARIES: u32 = 0;
 /// The index id under which the sampled rows of user tables are stored in the internal table [`STATISTICS`].
 pub const SAMPLES: u32 = 1;
+/// The index id under which the data of statistics objects is stored in [`STATISTICS`], by the objects' ids.
+pub const OBJECT_STATISTICS: u32 = 2;
 
 /// Returns the key of a table's stored statistics. `index` is `SUMMARIES` for the summary, or `SAMPLES` for the row
-/// sample.
-pub fn statistics_key(index: u32, storage_id: u32) -> Bytes {
-    [&proto::keyspace::index_prefix(proto::keyspace::SQL_KEYSPACE, STATISTICS, index)[..], &storage_id.to_be_bytes()]
+/// sample, and `id` is the table's storage id. With `OBJECT_STATISTICS`, it is the id of a statistics object.
+pub fn statistics_key(index: u32, id: u32) -> Bytes {
+    [&proto::keyspace::index_prefix(proto::keyspace::SQL_KEYSPACE, STATISTICS, index)[..], &id.to_be_bytes()]
         .concat()
         .into()
 }

@@ -32,6 +32,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
                     number,
                     &ColumnDescriptor::new(number, &column.name, column.column_type),
                 );
+                rows.amend(&[("attstattarget", int4(table.index_statistics_target(index.oid, number as usize - 1)))]);
             }
         }
     }

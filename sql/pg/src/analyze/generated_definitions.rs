@@ -25,6 +25,19 @@ pub const STATISTICS_EXPRESSIONS: u32 = 6173;
 /// The `pg_proc.oid` of `pg_describe_object`.
 const DESCRIBE_OBJECT: u32 = 3537;
 
+/// What CREATE STATISTICS and ALTER STATISTICS have said of a statistics object.
+#[derive(Clone, Debug)]
+pub struct StatisticsDefinition {
+    /// The names of the columns, in the table's order.
+    pub columns: Vec<String>,
+    /// The texts of the expressions.
+    pub expressions: Vec<String>,
+    /// The letters of `pg_statistic_ext.stxkind`.
+    pub kinds: Vec<u8>,
+    /// The statistics target; `None` for the default.
+    pub target: Option<i16>,
+}
+
 impl ObjectKind {
     /// Returns true for a text search configuration or dictionary.
     pub fn is_text_search(self) -> bool {
@@ -93,21 +106,36 @@ impl AnalyzerCatalog {
         }
     }
 
+    /// Returns the definition of the statistics object with this id. Its expressions qualify the names that are not
+    /// found in `schemas`.
+    pub fn statistics_definition(&self, id: u32, schemas: &[String]) -> Result<StatisticsDefinition> {
+        let gone = || Error::internal(format!("object {id} has gone"));
+        let row = self.catalog().stat_ext(oid_of_relation(id)).ok_or_else(gone)?;
+        let relation = self.catalog().relation(row.relation).ok_or_else(gone)?;
+        let columns = row.keys.iter().filter_map(|number| relation.column(*number)).map(|column| column.name.clone());
+        let expressions = match self.inquire(STATISTICS_EXPRESSIONS, &[Value::Oid(row.oid)], schemas)? {
+            Value::Array(all) => all.values.iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect(),
+            _ => Vec::new(),
+        };
+        Ok(StatisticsDefinition {
+            columns: columns.collect(),
+            expressions,
+            kinds: row.kinds.clone(),
+            target: row.target,
+        })
+    }
+
     /// Returns a name for the copy of a statistics object on the table `table`, which is none of `taken`, and the part
     /// of its CREATE STATISTICS between the name and FROM.
     pub fn copy_of_statistics(&self, id: u32, table: &str, taken: &[String]) -> Result<(String, String)> {
         let gone = || Error::internal(format!("object {id} has gone"));
         let row = self.catalog().stat_ext(oid_of_relation(id)).ok_or_else(gone)?;
-        let relation = self.catalog().relation(row.relation).ok_or_else(gone)?;
         let Value::Text(keys) = self.inquire(STATISTICS_COLUMNS, &[Value::Oid(row.oid)], &[])? else {
             return Err(gone());
         };
-        let columns = row.keys.iter().filter_map(|number| relation.column(*number)).map(|column| column.name.as_str());
-        let expressions = match self.inquire(STATISTICS_EXPRESSIONS, &[Value::Oid(row.oid)], &[])? {
-            Value::Array(all) => all.values.len(),
-            _ => 0,
-        };
-        let columns = Vec::from_iter(columns.chain(std::iter::repeat_n("expr", expressions))).join("_");
+        let StatisticsDefinition { mut columns, expressions, .. } = self.statistics_definition(id, &[])?;
+        columns.extend(expressions.iter().map(|_| "expr".to_owned()));
+        let columns = columns.join("_");
         let labels =
             (0..=taken.len()).map(|number| if number == 0 { "stat".to_owned() } else { format!("stat{number}") });
         let mut names = labels.map(|label| rupg_catalog::names::make_object_name(table, Some(&columns), Some(&label)));

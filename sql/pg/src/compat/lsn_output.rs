@@ -1,6 +1,7 @@
 //! Formats `pg_lsn` values as PostgreSQL 15 does. rupg, like later versions, pads the part after the slash with zeros.
 //!
-//! So each `pg_lsn` is converted to text before rupg can format it, even inside an array or a row.
+//! So each `pg_lsn` is converted to text before rupg can format it, even inside an array or a row. The same holds
+//! for the values in the system tables of statistics, which FlareDB keeps as texts.
 
 use std::borrow::Cow;
 
@@ -21,7 +22,9 @@ pub(crate) fn applies(function: &ProcRow, types: &[u32]) -> bool {
 
 fn may_contain(type_oid: u32) -> bool {
     let of = base_type(type_oid);
-    of == oid::PG_LSN || is_row_type(of) || (element(of) != 0 && may_contain(element(of)))
+    matches!(of, oid::PG_LSN | oid::PG_NDISTINCT | oid::PG_DEPENDENCIES | oid::ANYARRAY)
+        || is_row_type(of)
+        || (element(of) != 0 && may_contain(element(of)))
 }
 
 /// Returns the type and value with each `pg_lsn` replaced by its text in the format of PostgreSQL 15.
@@ -45,6 +48,8 @@ pub(crate) fn printable_arguments(types: &[u32], arguments: &[Value]) -> Option<
 fn contains(type_oid: u32, value: &Value) -> bool {
     match value {
         Value::Int8(_) => type_oid != oid::INT8 && base_type(type_oid) == oid::PG_LSN,
+        Value::Bytea(bytes) => is_statistics_text(type_oid, bytes),
+        Value::Array(_) if type_oid == oid::ANYARRAY => true,
         Value::Array(array) => {
             let of = element(base_type(type_oid));
             may_contain(of) && array.values.iter().flatten().any(|item| contains(of, item))
@@ -52,6 +57,11 @@ fn contains(type_oid: u32, value: &Value) -> bool {
         Value::Record(row) => row.types.iter().zip(&row.values).any(|(of, field)| contains(*of, field)),
         _ => false,
     }
+}
+
+/// Returns whether a value is one that `numbers_by_columns` has made.
+fn is_statistics_text(type_oid: u32, bytes: &[u8]) -> bool {
+    matches!(type_oid, oid::PG_NDISTINCT | oid::PG_DEPENDENCIES) && bytes.starts_with(b"{")
 }
 
 /// Replaces each `pg_lsn` in `value` with its text, and returns the value's new type.
@@ -62,6 +72,11 @@ fn substitute(type_oid: u32, value: &mut Value) -> u32 {
             *value = Value::Text(format!("{:X}/{:X}", position.cast_unsigned() >> 32, *position as u32));
             return oid::TEXT;
         }
+        Value::Bytea(bytes) if is_statistics_text(of, bytes) => {
+            *value = Value::Text(String::from_utf8_lossy(bytes).into_owned());
+            return oid::TEXT;
+        }
+        Value::Array(_) if of == oid::ANYARRAY => return oid::TEXT_ARRAY,
         Value::Array(array) => {
             array.values.iter_mut().flatten().for_each(|item| _ = substitute(element(of), item));
             if base_type(element(of)) == oid::PG_LSN {

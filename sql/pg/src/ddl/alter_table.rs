@@ -124,8 +124,8 @@ pub enum Hint {
     Parameters(Vec<Parameter>),
     /// SET STATISTICS of a column.
     Statistics(String, i32),
-    /// SET STATISTICS of the index column with this number, counted from 1.
-    IndexStatistics(i16),
+    /// SET STATISTICS of the index column with this number, counted from 1, and the target.
+    IndexStatistics(i16, i32),
     /// SET STORAGE of a column.
     Storage(String, String),
     /// CLUSTER ON an index, or SET WITHOUT CLUSTER.
@@ -377,7 +377,9 @@ fn hint(command: &AlterTableCmd) -> Result<Hint> {
         (T::AT_ResetOptions, Some(Node::List(list))) => {
             Hint::ColumnParameters(required(name)?, storage::reset_parameters(list)?)
         }
-        (T::AT_SetStatistics, Some(Node::Integer(_))) if name.is_none() => Hint::IndexStatistics(command.num),
+        (T::AT_SetStatistics, Some(Node::Integer(target))) if name.is_none() => {
+            Hint::IndexStatistics(command.num, *target)
+        }
         (T::AT_SetStatistics, Some(Node::Integer(target))) => Hint::Statistics(name.unwrap_or_default(), *target),
         (T::AT_SetStorage, Some(Node::String(storage))) => Hint::Storage(required(name)?, storage.to_string()),
         (T::AT_ClusterOn | T::AT_DropCluster, _) => Hint::Cluster(name),

@@ -141,6 +141,8 @@ pub enum RoleStatement {
         /// The value; `None` for RESET.
         value: Option<String>,
     },
+    /// ALTER SYSTEM RESET ALL. It leaves `hba` alone, as PostgreSQL leaves `pg_hba.conf`.
+    ResetSystemSettings,
     /// A DROP ROLE statement.
     Drop {
         /// The roles to drop, in the order written.
@@ -221,7 +223,7 @@ impl RoleStatement {
             Node::AlterSystemStmt(alter) => match alter.setstmt.as_deref().map(Assignment::of).transpose()? {
                 Some(Assignment { name: Some(name), value }) if name == "hba" => RoleStatement::LoginRules(value),
                 Some(Assignment { name: Some(name), value }) => RoleStatement::SystemSetting { name, value },
-                _ => return Err(missing("ALTER SYSTEM RESET ALL")),
+                _ => RoleStatement::ResetSystemSettings,
             },
             Node::AlterDatabaseSetStmt(alter) => {
                 let Some(set) = &alter.setstmt else { return Ok(None) };

@@ -130,7 +130,7 @@ pub(super) fn of_definition(node: &Node) -> Result<Option<&'static str>> {
             };
             return Err(rupg_common::Error::new(rupg_common::SqlState::INVALID_PARAMETER_VALUE, message));
         }
-        Node::LoadStmt(_) => Some("LOAD"),
+        Node::LoadStmt(_) => Some("LOAD in this place"),
         _ => tag(UNSUPPORTED),
     };
     missing.map_or_else(|| Ok(tag(SUPPORTED)), |name| Err(not_yet(name)))

@@ -114,8 +114,12 @@ impl Extension {
 
 /// Returns the default of an extension's setting, or `None` if no extension has this setting.
 pub fn default_setting(name: &str) -> Option<&'static str> {
-    let all = ALL.iter().flat_map(|extension| extension.settings);
-    all.copied().find(|(known, _)| *known == name).map(|(_, default)| default)
+    settings().find(|(known, _)| *known == name).map(|(_, default)| default)
+}
+
+/// Returns the name and the default of each setting of the extensions.
+pub fn settings() -> impl Iterator<Item = (&'static str, &'static str)> {
+    ALL.iter().flat_map(|extension| extension.settings).copied()
 }
 
 /// Rows of `pg_available_extensions()`: name, version, location, comment.

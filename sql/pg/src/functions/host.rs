@@ -147,6 +147,13 @@ pub trait Host {
     fn enter_function(&self, settings: &[String], definer: Option<u32>) -> Result<()>;
     /// Called on exit from a function, to undo the matching [`Host::enter_function`].
     fn leave_function(&self) -> Result<()>;
+    /// Called before the body of a user's function runs. Returns whether `track_functions` counts the call, which then
+    /// ends with [`Host::end_tracked_call`].
+    fn begin_tracked_call(&self, _is_sql: bool) -> bool {
+        false
+    }
+    /// Counts the innermost tracked call for the function with this oid, which is `None` if the call has failed.
+    fn end_tracked_call(&self, _function: Option<u32>) {}
     /// Runs `nextval` on the sequence with this schema and name.
     fn next_value(&self, schema: &str, sequence: &str) -> Result<i64>;
     /// Returns `currval` of the sequence with this schema and name, or `lastval` if `sequence` is `None`.

@@ -15,6 +15,7 @@ pub mod overrides;
 pub mod partition_tree;
 pub(crate) mod record_image;
 pub(crate) mod sizes;
+pub mod statistics;
 pub(crate) mod text_search;
 pub(crate) mod trigger_functions;
 pub(crate) mod xpath;

@@ -8,6 +8,58 @@ use crate::parse::{
     tokens::{Edits, Tokens},
 };
 
+/// The settings whose values are lists of names, which SET quotes where necessary.
+const NAME_LISTS: [&str; 6] = [
+    "local_preload_libraries",
+    "search_path",
+    "session_preload_libraries",
+    "shared_preload_libraries",
+    "temp_tablespaces",
+    "unix_socket_directories",
+];
+/// The other settings for which SET takes several values.
+const OTHER_LISTS: [&str; 7] = [
+    "datestyle",
+    "listen_addresses",
+    "log_destination",
+    "plpgsql.extra_errors",
+    "plpgsql.extra_warnings",
+    "synchronous_standby_names",
+    "wal_consistency_checking",
+];
+
+/// Returns PostgreSQL's spelling of a setting's name, which is given in lower case: `TimeZone` for `timezone`.
+pub fn spelling(name: &str) -> &str {
+    ["DateStyle", "IntervalStyle", "TimeZone"]
+        .into_iter()
+        .find(|known| known.eq_ignore_ascii_case(name))
+        .unwrap_or(name)
+}
+
+/// Returns the name of the setting that a SHOW statement asks for, or `all`. `None` for any other statement.
+pub fn shown_setting(parsed: &ParsedStatement) -> Option<&str> {
+    if let Node::VariableShowStmt(show) = &parsed.node { show.name.as_deref() } else { None }
+}
+
+/// Returns the file that a LOAD statement names; `None` for any other statement.
+pub fn loaded_file(parsed: &ParsedStatement) -> Option<String> {
+    if let Node::LoadStmt(load) = &parsed.node { load.filename.as_deref().map(str::to_owned) } else { None }
+}
+
+/// Returns the SET and RESET clauses of CREATE or ALTER for a function or a procedure.
+fn routine_clauses(statement: &Node) -> Vec<&VariableSetStmt> {
+    let options = match statement {
+        Node::CreateFunctionStmt(create) => &create.options[..],
+        Node::AlterFunctionStmt(alter) => &alter.actions[..],
+        _ => return Vec::new(),
+    };
+    let values = options.iter().flatten().filter_map(|option| match option {
+        Node::DefElem(option) => option.arg.as_ref(),
+        _ => None,
+    });
+    values.filter_map(|value| if let Node::VariableSetStmt(set) = value { Some(&**set) } else { None }).collect()
+}
+
 /// A parsed SET or RESET: a setting's name and its new value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
@@ -18,14 +70,20 @@ pub struct Assignment {
 }
 
 impl Assignment {
-    /// Converts a parsed SET or RESET. Fails with 0A000 for FROM CURRENT, which [`FromCurrent`] must replace first.
+    /// Converts a parsed SET or RESET. Fails with 0A000 for FROM CURRENT, which [`FromCurrent`] must replace first,
+    /// and with 22023 for several values of a setting that is no list.
     pub(crate) fn of(set: &VariableSetStmt) -> Result<Self> {
         if set.kind == VariableSetKind::VAR_SET_CURRENT {
             return Err(not_yet("SET … FROM CURRENT"));
         }
         let name = set.name.as_deref().map(str::to_ascii_lowercase);
+        let is_among = |names: &[&str]| name.as_deref().is_some_and(|name| names.contains(&name));
+        if set.args.len() > 1 && !is_among(&NAME_LISTS) && !is_among(&OTHER_LISTS) {
+            let message = format!("SET {} takes only one argument", set.name.as_deref().unwrap_or_default());
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        }
         let word = |node: &Node| match (node, constant(node)) {
-            (_, Some(Node::String(schema))) if name.as_deref() == Some("search_path") => Ok(quoted(schema)),
+            (_, Some(Node::String(item))) if is_among(&NAME_LISTS) => Ok(quoted(item)),
             (_, Some(Node::String(text) | Node::Float(text))) => Ok(text.to_string()),
             (_, Some(Node::Integer(number))) => Ok(number.to_string()),
             (Node::TypeCast(interval), _) => zone_interval(interval).ok_or_else(|| not_yet("this form of SET")),
@@ -33,6 +91,11 @@ impl Assignment {
         };
         let words = set.args.iter().flatten().map(word).collect::<Result<Vec<String>>>()?;
         Ok(Assignment { value: (!words.is_empty()).then(|| words.join(", ")), name })
+    }
+
+    /// Returns the SET and RESET clauses of a statement that creates or alters a function or a procedure.
+    pub fn of_routine(parsed: &ParsedStatement) -> Result<Vec<Self>> {
+        routine_clauses(&parsed.node).into_iter().map(Assignment::of).collect()
     }
 }
 
@@ -60,22 +123,11 @@ pub struct FromCurrent {
 impl FromCurrent {
     /// Returns `None` if the statement has no such clause.
     pub fn of(parsed: &ParsedStatement) -> Option<Self> {
-        fn of_routine(options: &[Option<Node>]) -> Vec<&VariableSetStmt> {
-            let values = options.iter().flatten().filter_map(|option| match option {
-                Node::DefElem(option) => option.arg.as_ref(),
-                _ => None,
-            });
-            values
-                .filter_map(|value| if let Node::VariableSetStmt(set) = value { Some(&**set) } else { None })
-                .collect()
-        }
         let clauses = match &parsed.node {
             Node::VariableSetStmt(set) => vec![&**set],
             Node::AlterRoleSetStmt(alter) => Vec::from_iter(alter.setstmt.as_deref()),
             Node::AlterDatabaseSetStmt(alter) => Vec::from_iter(alter.setstmt.as_deref()),
-            Node::CreateFunctionStmt(create) => of_routine(&create.options),
-            Node::AlterFunctionStmt(alter) => of_routine(&alter.actions),
-            _ => return None,
+            other => routine_clauses(other),
         };
         let clauses = clauses.into_iter().filter(|set| set.kind == VariableSetKind::VAR_SET_CURRENT);
         let names = Vec::from_iter(clauses.filter_map(|set| set.name.as_deref().map(str::to_owned)));
@@ -87,7 +139,8 @@ impl FromCurrent {
         let (tokens, mut edits) = (Tokens::new(&self.text), Edits::default());
         let is_clause = |at: &usize| tokens.is(*at, &["from"]) && tokens.is(at + 1, &["current"]);
         for (at, (name, value)) in (0..tokens.all.len()).filter(is_clause).zip(self.names.iter().zip(values)) {
-            let items = if name.eq_ignore_ascii_case("search_path") { schemas_of(value) } else { vec![value.clone()] };
+            let is_list = NAME_LISTS.iter().any(|known| known.eq_ignore_ascii_case(name));
+            let items = if is_list { schemas_of(value) } else { vec![value.clone()] };
             let literals = Vec::from_iter(items.iter().map(|item| format!("'{}'", item.replace('\'', "''"))));
             edits.replace(tokens.span(at..at + 2), format!("TO {}", literals.join(", ")));
         }

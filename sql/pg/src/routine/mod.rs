@@ -166,9 +166,8 @@ fn in_frame<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce(&Fr
     let is_code = is_code(function);
     let may_commit = is_code || (function.kind == b'p' && function.lang != SQL);
     let scope = runtime.call_scope().of_function(may_commit || function.volatile == b'v', may_commit);
-    let result = with_settings(runtime, function, || {
-        body(&Frame::new(runtime, &scope, is_code.then_some(function.src.as_str()))?)
-    });
+    let result =
+        run_call(runtime, function, || body(&Frame::new(runtime, &scope, is_code.then_some(function.src.as_str()))?));
     // Without a session the analyser knows no tables, so "relation does not exist" would be misleading.
     result.map_err(|error| match error.state() == SqlState::UNDEFINED_TABLE && host.statements().is_none() {
         true => not_yet("a function that uses a table or a sequence in a constraint, an index or ALTER TABLE"),
@@ -183,7 +182,18 @@ pub(crate) fn call_trigger(
     scope: &CallScope,
     call: TriggerCall<'_>,
 ) -> Result<Option<Vec<Value>>> {
-    with_settings(runtime, function, || plpgsql::trigger(&Frame::new(runtime, scope, None)?, function, call))
+    run_call(runtime, function, || plpgsql::trigger(&Frame::new(runtime, scope, None)?, function, call))
+}
+
+/// Runs the `body` of one call with the function's settings, and counts the call if `track_functions` says so.
+#[inline]
+fn run_call<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce() -> Result<T>) -> Result<T> {
+    let is_tracked = runtime.host().begin_tracked_call(function.lang == SQL);
+    let result = with_settings(runtime, function, body);
+    if is_tracked {
+        runtime.host().end_tracked_call((result.is_ok() && !is_code(function)).then_some(function.oid));
+    }
+    result
 }
 
 /// Runs `body` with the function's SET clauses applied, and as the function's owner if it is SECURITY DEFINER. Fails

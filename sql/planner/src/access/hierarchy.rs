@@ -19,9 +19,14 @@ use pg::{
     partition_bounds::PartitionBounds,
     tree::{BoolOp, Expr, ExprKind},
 };
-use table::statistics::LEAST_ROWS;
+use table::statistics::{LEAST_ROWS, object::objects_of};
 
-use super::{AccessCatalog, Condition, Path, Request, TableRelation, index::register, no_rows, scan::StoredTable};
+use super::{
+    AccessCatalog, Condition, Path, Request, TableRelation,
+    index::register,
+    no_rows,
+    scan::{StoredTable, extended_estimate},
+};
 use crate::{
     cost,
     plan::{
@@ -88,6 +93,16 @@ impl TableAccess {
             }
             _ => hierarchy.member(catalog, Arc::clone(table))?,
         };
+        let columns = &hierarchy.relation.columns;
+        // Group counts come from the statistics objects of the table that the statement names.
+        let extended = match &root {
+            Member::Stored(stored) => stored.estimate.extended.clone(),
+            _ if objects_of(catalog.snapshot(), table.id).next().is_none() => None,
+            _ => catalog.statistics(table).and_then(|known| extended_estimate(catalog, table, &known, columns, true)),
+        };
+        if let (Some((first, _)), Some(extended)) = (columns.first(), extended) {
+            catalog.estimator().add_extended(*first, extended);
+        }
         Ok(TableAccess { hierarchy, root })
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use catalog::{Table, error::SqlResult};
+use catalog::{CatalogSnapshot, Table, error::SqlResult};
 use pg::{eval::SortOrder, tree::Expr};
 use table::statistics::TableStatistics;
 
@@ -15,6 +15,8 @@ use crate::{
 pub trait AccessCatalog {
     /// Returns the relations, types and functions that the SQL analyser resolved for this statement.
     fn names(&self) -> &pg::AnalyzerCatalog;
+    /// Returns the catalog that the statement was analysed against.
+    fn snapshot(&self) -> &CatalogSnapshot;
     /// Returns the context for evaluating expressions during planning, for example on a table's sampled rows.
     fn runtime(&self) -> &pg::Runtime<'_>;
     /// Returns the partition or inheritance child with this OID.

@@ -22,7 +22,7 @@ use super::{
     nearest,
 };
 use crate::{
-    cost::{self, BYTE, GET, ROUND_TRIP, SCAN_ROW, SEEK, TableEstimate},
+    cost::{self, BYTE, ExtendedEstimate, GET, ROUND_TRIP, SCAN_ROW, SEEK, TableEstimate},
     plan::{
         Access, ColumnId, Estimate, IndexBounds, IndexScan, KeySet, Node, NodeKind, Project, Scalar, Scan, ScanColumn,
         Sort, SortKey,
@@ -81,7 +81,9 @@ impl StoredTable {
     ) -> Self {
         let (mut indexes, inverted) = index::of_table(&table, &columns, catalog.runtime());
         indexes.iter_mut().for_each(|index| index.has_dead_rows = catalog.has_dead_rows());
-        let estimate = TableEstimate::new(&table, statistics, &columns, catalog.estimator());
+        let extended = statistics.as_ref().and_then(|known| extended_estimate(catalog, &table, known, &columns, false));
+        let mut estimate = TableEstimate::new(&table, statistics, &columns, catalog.estimator());
+        estimate.extended = extended;
         StoredTable { table, columns, estimate, indexes, inverted }
     }
 
@@ -133,6 +135,24 @@ impl StoredTable {
         }
         Path { node, presorted: order.keys }
     }
+}
+
+/// Returns the statistics objects of a table: their data about its own rows, or with `inherited` about those of its
+/// descendants too.
+pub(super) fn extended_estimate(
+    catalog: &dyn AccessCatalog,
+    table: &Table,
+    statistics: &TableStatistics,
+    columns: &[(ColumnId, ScanColumn)],
+    inherited: bool,
+) -> Option<Rc<ExtendedEstimate>> {
+    if statistics.summary.objects.is_empty() {
+        return None;
+    }
+    let objects = statistics.objects(table, catalog.snapshot(), inherited);
+    // Decoding the objects may have switched the thread-local catalog of types.
+    catalog.runtime().activate();
+    ExtendedEstimate::new(objects, &|key| index::over_registers(key, columns)).map(Rc::new)
 }
 
 /// Adds an incremental sort above an index scan whose last sort key is a text. It is needed because the index orders

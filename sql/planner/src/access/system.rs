@@ -49,7 +49,7 @@ pub(crate) fn describe(scan: &SystemScan, estimator: &Estimator) {
         let distinct = distinct_values(name, table_rows).clamp(1.0, table_rows);
         estimator.forget_column(*id);
         estimator
-            .add_column(*id, ColumnEstimate { distinct, null_share: 0.1, width: 8.0, table_rows, is_measured: false });
+            .add_column(*id, ColumnEstimate { distinct, null_share: 0.1, width: 8.0, table_rows, measured_in: None });
     }
 }
 

@@ -3,21 +3,25 @@
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
+    rc::Rc,
 };
 
 use pg::{
     Value,
-    eval::{ColumnId, SubplanId, as_column},
+    eval::{self, ColumnId, SubplanId, as_column},
     oid,
     tree::{self, Expr, ExprKind, Volatility},
 };
 
-use super::{OPERATOR, clamp_rows, selectivity};
+use super::{ExtendedEstimate, OPERATOR, clamp_rows, extended::GroupKey, selectivity};
 
 /// The default number of distinct values of an expression without statistics, as in PostgreSQL.
 pub(super) const UNKNOWN_DISTINCT: f64 = 200.0;
 /// The default width of a value without statistics, in bytes.
 pub(super) const UNKNOWN_WIDTH: f64 = 32.0;
+/// Several columns of one table are assumed to be correlated: they form at most this many groups per row, unless one
+/// column alone has more values. PostgreSQL assumes the same.
+const MAX_GROUPS_PER_ROW: f64 = 0.1;
 /// The maximum number of times per statement that subqueries and nested joins are planned again with different
 /// pushed-down conditions. Without a limit, that work would grow exponentially with their nesting depth.
 const MAX_ALTERNATIVES: usize = 256;
@@ -30,8 +34,9 @@ pub(crate) struct ColumnEstimate {
     pub null_share: f64,
     pub width: f64,
     pub table_rows: f64,
-    /// Whether the figures come from ANALYZE rather than from defaults.
-    pub is_measured: bool,
+    /// If the figures come from ANALYZE rather than from defaults: the first register of the column's table, which
+    /// identifies that table in the statement.
+    pub measured_in: Option<ColumnId>,
 }
 
 /// The properties of a subquery that matter for planning the expression that contains it.
@@ -51,6 +56,8 @@ pub struct Estimator {
     columns: RefCell<BTreeMap<ColumnId, ColumnEstimate>>,
     /// Maps a computed column to the single column that it is computed from, whose statistics it inherits.
     sources: RefCell<BTreeMap<ColumnId, ColumnId>>,
+    /// The statistics objects of each table that has any, by the table's first register.
+    extended: RefCell<BTreeMap<ColumnId, Rc<ExtendedEstimate>>>,
     subplans: RefCell<BTreeMap<usize, SubplanSummary>>,
     alternatives: Cell<usize>,
     pub(super) example_parameters: Vec<Value>,
@@ -85,6 +92,11 @@ impl Estimator {
         self.columns.borrow_mut().entry(column).and_modify(merge).or_insert(added);
     }
 
+    /// Registers the statistics objects of the table whose first register is `table`.
+    pub(crate) fn add_extended(&self, table: ColumnId, extended: Rc<ExtendedEstimate>) {
+        self.extended.borrow_mut().insert(table, extended);
+    }
+
     /// Undoes [`Estimator::add_column`], before a relation is planned again.
     pub(crate) fn forget_column(&self, column: ColumnId) {
         self.columns.borrow_mut().remove(&column);
@@ -96,9 +108,14 @@ impl Estimator {
     }
 
     fn column(&self, column: ColumnId) -> Option<ColumnEstimate> {
+        self.table_column(column).map(|(_, known)| known)
+    }
+
+    /// Returns the table column that `column` is or is computed from, with its statistics.
+    fn table_column(&self, column: ColumnId) -> Option<(ColumnId, ColumnEstimate)> {
         let (columns, sources) = (self.columns.borrow(), self.sources.borrow());
         let chain = std::iter::successors(Some(column), |column| sources.get(column).copied());
-        chain.take(sources.len() + 1).find_map(|column| columns.get(&column).copied())
+        chain.take(sources.len() + 1).find_map(|column| Some((column, *columns.get(&column)?)))
     }
 
     pub(super) fn only_column(&self, expr: &Expr) -> Option<ColumnId> {
@@ -158,11 +175,52 @@ impl Estimator {
             .fold(0.0, |sum, column| sum + self.column(column).map_or(UNKNOWN_WIDTH, |known| known.width))
     }
 
-    /// Returns the estimated number of distinct values of `keys` among `rows` rows.
-    pub fn groups(&self, keys: &[Expr], rows: f64) -> f64 {
-        let (truths, others): (Vec<_>, Vec<_>) = keys.iter().partition(|key| key.ty == oid::BOOL);
-        let columns = BTreeSet::from_iter(others.into_iter().flat_map(|key| self.columns(key)));
-        clamp_rows((self.combinations(columns, UNKNOWN_DISTINCT) * (truths.len() as f64).exp2()).min(rows))
+    /// Returns the estimated number of distinct values of `keys` among `rows` rows. Each key is a register, with the
+    /// expression that computes it.
+    pub fn groups(&self, keys: &[(ColumnId, Expr)], rows: f64) -> f64 {
+        let (mut count, mut unmeasured, extended) = (1.0, BTreeSet::new(), self.extended.borrow());
+        // For each analysed table: its rows, and its group keys, each with its register unless it is an expression.
+        let mut tables = BTreeMap::<ColumnId, (f64, Vec<(Option<ColumnId>, GroupKey)>)>::new();
+        let mut add = |table: ColumnId, rows: f64, key: (Option<ColumnId>, GroupKey)| {
+            let (_, keys) = tables.entry(table).or_insert((rows, Vec::new()));
+            if !keys.contains(&key) {
+                keys.push(key);
+            }
+        };
+        for (register, expr) in keys {
+            let measured = |column| {
+                self.table_column(column).and_then(|(column, known)| Some((known.measured_in?, column, known)))
+            };
+            let read = self.columns(expr).into_iter().map(measured).collect::<Option<Vec<_>>>().unwrap_or_default();
+            match read.first() {
+                _ if expr.ty == oid::BOOL => count *= 2.0,
+                None => _ = unmeasured.insert(*register),
+                Some((table, _, known))
+                    if as_column(expr).is_none()
+                        && let Some(key) = extended.get(table).and_then(|own| own.group_key(expr)) =>
+                {
+                    add(*table, known.table_rows, (None, key))
+                }
+                Some(_) => {
+                    for (table, column, known) in &read {
+                        let key = extended.get(table).and_then(|own| own.key_of(&eval::column(*column, expr.ty, -1)));
+                        // A column without any value in the sample may be about to get some.
+                        let distinct = if known.null_share < 1.0 { known.distinct } else { UNKNOWN_DISTINCT };
+                        add(*table, known.table_rows, (Some(*column), GroupKey { key, distinct }));
+                    }
+                }
+            }
+        }
+        for (table, (table_rows, keys)) in tables {
+            let keys = Vec::from_iter(keys.into_iter().map(|(_, key)| key));
+            let factors = match extended.get(&table) {
+                Some(objects) => objects.group_factors(keys),
+                None => keys.iter().map(|key| key.distinct).collect(),
+            };
+            let most = factors.iter().copied().fold(table_rows * MAX_GROUPS_PER_ROW, f64::max);
+            count *= factors.iter().product::<f64>().min(most).round();
+        }
+        clamp_rows((count * self.combinations(unmeasured, UNKNOWN_DISTINCT)).min(rows))
     }
 
     /// Returns the estimated number of distinct value combinations of `columns`. `unknown` is the number of distinct
@@ -173,7 +231,7 @@ impl Estimator {
 
     /// Returns whether a column's statistics come from ANALYZE rather than from defaults.
     pub(crate) fn is_measured(&self, column: ColumnId) -> bool {
-        self.column(column).is_some_and(|known| known.is_measured)
+        self.column(column).is_some_and(|known| known.measured_in.is_some())
     }
 
     /// Returns the fraction of rows that satisfy all conditions, from 0 to 1.

@@ -3,12 +3,14 @@
 //! Costs ignore where a region's leader is, because leaders move while a plan is cached.
 
 mod estimator;
+mod extended;
 mod generic;
 mod sample;
 mod selectivity;
 
 pub(crate) use estimator::ColumnEstimate;
 pub use estimator::{Estimator, SubplanSummary};
+pub(crate) use extended::ExtendedEstimate;
 pub use generic::{calls_users_for_each_row, is_generic_as_good};
 pub(crate) use sample::TableEstimate;
 pub(crate) use selectivity::list_length;

@@ -1,5 +1,5 @@
 //! Row estimates for one stored table. Conditions are tested on a random sample of the table's rows, which accounts for
-//! correlations between columns.
+//! correlations between columns. Conditions on the keys of statistics objects are estimated from those objects instead.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc};
 
@@ -12,7 +12,7 @@ use pg::{
 use table::statistics::TableStatistics;
 
 use super::{
-    ColumnEstimate, Estimator, OPERATOR,
+    ColumnEstimate, Estimator, ExtendedEstimate, OPERATOR,
     estimator::{UNKNOWN_DISTINCT, UNKNOWN_WIDTH},
     selectivity::{Model, NARROW, list_length},
 };
@@ -41,6 +41,8 @@ pub(crate) struct TableEstimate {
     pub rows: f64,
     /// The average stored size of a row, in bytes.
     pub row_bytes: f64,
+    /// The table's statistics objects, if any of them has data.
+    pub extended: Option<Rc<ExtendedEstimate>>,
     table: Table,
     statistics: Option<Arc<TableStatistics>>,
     /// The statistics of each scanned column, keyed by its register (value slot), with the column's position in the
@@ -60,13 +62,15 @@ impl TableEstimate {
         // Ignore statistics that say the table is empty: it is probably about to be filled.
         let statistics = statistics.filter(|known| known.summary.rows > 0);
         let rows = statistics.as_ref().map_or(UNKNOWN_ROWS, |known| known.summary.rows as f64);
-        let column = |at: usize| column_estimate(table, at, rows, statistics.as_deref());
+        let first = columns.first().map(|(id, _)| *id);
+        let column = |at: usize| column_estimate(table, at, rows, statistics.as_deref(), first);
         let row_bytes = match statistics.as_ref().filter(|known| known.summary.bytes > 0) {
             Some(known) => known.summary.bytes as f64 / rows,
             None => (0..table.columns.len()).map(|at| column(at).width).sum(),
         };
+        let measured_in = first.filter(|_| statistics.as_ref().is_some_and(|known| known.drawn > 0));
         let system = |distinct, width| {
-            (None, ColumnEstimate { distinct, null_share: 0.0, width, table_rows: rows, is_measured: false })
+            (None, ColumnEstimate { distinct, null_share: 0.0, width, table_rows: rows, measured_in })
         };
         let columns = BTreeMap::from_iter(columns.iter().map(|(id, source)| match *source {
             ScanColumn::Column(at) => (*id, (Some(at), column(at))),
@@ -75,7 +79,8 @@ impl TableEstimate {
             _ => (*id, system(rows, 6.0)),
         }));
         columns.iter().for_each(|(id, (_, known))| estimator.add_column(*id, *known));
-        TableEstimate { rows, row_bytes, table: Arc::clone(table), statistics, columns, matches: RefCell::default() }
+        let (table, matches) = (Arc::clone(table), RefCell::default());
+        TableEstimate { rows, row_bytes, extended: None, table, statistics, columns, matches }
     }
 
     /// Returns whether `expr` reads a column of this table.
@@ -83,9 +88,17 @@ impl TableEstimate {
         estimator.reads(expr, |column| self.columns.contains_key(&column))
     }
 
-    /// Returns the fraction of rows that satisfy all conditions. With a `runtime`, suitable conditions are evaluated on
-    /// the table's sampled rows; otherwise only column statistics are used.
+    /// Returns the fraction of rows that satisfy all conditions. With a `runtime`, the values in statistics objects and
+    /// in the table's sampled rows are used; otherwise only the counts of column statistics.
     pub fn selectivity(&self, conditions: &[&Expr], estimator: &Estimator, runtime: Option<&Runtime>) -> f64 {
+        let by_sample = |conditions: &[&Expr]| self.sampled_selectivity(conditions, estimator, runtime);
+        match self.extended.as_ref().filter(|_| runtime.is_some()) {
+            Some(objects) => objects.selectivity(conditions, &|expr| self.is_read_by(expr, estimator), &by_sample),
+            None => by_sample(conditions),
+        }
+    }
+
+    fn sampled_selectivity(&self, conditions: &[&Expr], estimator: &Estimator, runtime: Option<&Runtime>) -> f64 {
         let model = Model {
             reads_row: &|expr| self.is_read_by(expr, estimator),
             origin: &|expr| Some(self.columns.get(&estimator.only_column(expr)?)?.1),
@@ -193,7 +206,14 @@ fn coprime_stride(rows: usize) -> usize {
     if rows.is_multiple_of(PRIME) { 1 } else { PRIME }
 }
 
-fn column_estimate(table: &Table, at: usize, rows: f64, statistics: Option<&TableStatistics>) -> ColumnEstimate {
+/// Returns the statistics of the column at position `at`. `first` is the first register of the table's scan.
+fn column_estimate(
+    table: &Table,
+    at: usize,
+    rows: f64,
+    statistics: Option<&TableStatistics>,
+    first: Option<ColumnId>,
+) -> ColumnEstimate {
     let column = &table.columns[at];
     let summary = statistics.and_then(|known| known.summary.columns.get(&column.id));
     let (distinct, null_share, width) = match summary {
@@ -213,6 +233,6 @@ fn column_estimate(table: &Table, at: usize, rows: f64, statistics: Option<&Tabl
         null_share,
         width,
         table_rows: rows,
-        is_measured: summary.is_some(),
+        measured_in: summary.and(first),
     }
 }

@@ -44,6 +44,8 @@ pub struct Options {
     pub timing: bool,
     /// SUMMARY: append the planning and execution times.
     pub summary: bool,
+    /// SETTINGS: list the settings of the planner that do not have their defaults.
+    pub settings: bool,
     /// FORMAT: whether the output is text, JSON, YAML or XML.
     pub format: Format,
 }
@@ -63,6 +65,8 @@ pub enum Property {
     List(Vec<String>),
     /// Strings that FORMAT TEXT shows as lines, without the key.
     Lines(Vec<String>),
+    /// Names with their values, which FORMAT TEXT shows on one line, and only if there are any.
+    Pairs(Vec<(&'static str, String)>),
 }
 
 /// Keys with their values, in the order in which they are shown.
@@ -117,6 +121,9 @@ impl Property {
             Property::Bool(truth) => truth.to_string(),
             Property::Time(time) => format!("{:.3}", time.as_secs_f64() * 1000.0),
             Property::List(items) | Property::Lines(items) => items.join(", "),
+            Property::Pairs(pairs) => {
+                Vec::from_iter(pairs.iter().map(|(name, value)| format!("{name} = '{value}'"))).join(", ")
+            }
         }
     }
 }

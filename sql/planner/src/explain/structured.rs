@@ -25,7 +25,13 @@ pub(super) fn document(queries: &[ExplainQuery], options: Options) -> String {
 }
 
 fn leaves(properties: Properties) -> impl Iterator<Item = (&'static str, Element)> {
-    properties.into_iter().map(|(key, value)| (key, Element::Leaf(value)))
+    properties.into_iter().map(|(key, value)| match value {
+        Property::Pairs(pairs) => {
+            let fields = pairs.into_iter().map(|(name, value)| (name, Element::Leaf(Property::Text(value))));
+            (key, Element::Object(fields.collect()))
+        }
+        other => (key, Element::Leaf(other)),
+    })
 }
 
 fn node(own: &ExplainNode, relationship: Option<&str>, options: Options) -> Element {

@@ -44,6 +44,7 @@ fn add_properties(properties: &Properties, indent: usize, lines: &mut Vec<String
     for (key, value) in properties {
         match value {
             Property::Lines(own) => lines.extend(own.iter().map(|line| format!("{:indent$}{line}", ""))),
+            Property::Pairs(pairs) if pairs.is_empty() => {}
             Property::Time(_) => lines.push(format!("{:indent$}{key}: {} ms", "", value.plain())),
             _ => lines.push(format!("{:indent$}{key}: {}", "", value.plain())),
         }

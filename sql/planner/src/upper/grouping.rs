@@ -37,11 +37,11 @@ pub(super) fn aggregate(state: &mut PlannerState, input: Stream, block: &Block, 
     per_row += if is_sorted { 0.0 } else { cost::HASH_BUILD };
     let estimate = match sets {
         Some(all) => {
-            let rows = all.sets.iter().map(|set| group_count(state, set.iter().map(|at| &keys[*at]), below.rows));
+            let rows = all.sets.iter().map(|set| group_count(state, set.iter().map(|at| &keys[*at]), &input.node));
             cost::blocking(below, per_row * all.sets.len() as f64, rows.sum())
         }
-        None if is_sorted && !keys.is_empty() => cost::per_row(below, per_row, group_count(state, keys, below.rows)),
-        None => cost::blocking(below, per_row, group_count(state, keys, below.rows)),
+        None if is_sorted && !keys.is_empty() => cost::per_row(below, per_row, group_count(state, keys, &input.node)),
+        None => cost::blocking(below, per_row, group_count(state, keys, &input.node)),
     };
     let calls = grouping.calls.iter().map(|(column, call)| (*column, AggregateCall::new(call.clone()))).collect();
     let aggregate = Aggregate { input: input.node, keys: keys.clone(), is_sorted, calls, grouping_sets: sets.clone() };

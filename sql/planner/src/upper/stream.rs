@@ -6,7 +6,7 @@ use super::goal::bound_rows;
 use crate::{
     cost,
     logical::LimitClause,
-    plan::{Distinct, Filter, Limit, Node, NodeKind, Scalar, Sort, SortKey},
+    plan::{ColumnId, Distinct, Filter, Limit, Node, NodeKind, Scalar, Sort, SortKey},
     state::PlannerState,
 };
 
@@ -22,10 +22,23 @@ pub(super) fn common_prefix(first: &[SortKey], second: &[SortKey]) -> usize {
     first.iter().zip(second).take_while(|(first, second)| first == second).count()
 }
 
-/// Returns the estimated number of distinct values of `keys` among `rows` rows.
-pub(super) fn group_count<'k>(state: &PlannerState, keys: impl IntoIterator<Item = &'k SortKey>, rows: f64) -> f64 {
-    let keys: Vec<Expr> = keys.into_iter().map(|key| state.column_expr(key.column)).collect();
-    if keys.is_empty() { 1.0 } else { state.estimator.groups(&keys, rows) }
+/// Returns the estimated number of distinct values of `keys` among the rows of `input`.
+pub(super) fn group_count<'k>(state: &PlannerState, keys: impl IntoIterator<Item = &'k SortKey>, input: &Node) -> f64 {
+    let defined = |column| (column, definition(input, column).cloned().unwrap_or_else(|| state.column_expr(column)));
+    let keys = Vec::from_iter(keys.into_iter().map(|key| defined(key.column)));
+    if keys.is_empty() { 1.0 } else { state.estimator.groups(&keys, input.estimate.rows) }
+}
+
+/// Returns the expression by which the projections at the top of `node` compute `column`.
+fn definition(node: &Node, column: ColumnId) -> Option<&Expr> {
+    match &*node.kind {
+        NodeKind::Project(project) => match project.columns.iter().find(|(own, _)| *own == column) {
+            Some((_, scalar)) => Some(scalar.expr()),
+            None => definition(&project.input, column),
+        },
+        NodeKind::Sort(sort) => definition(&sort.input, column),
+        _ => None,
+    }
 }
 
 /// Microseconds to compute all expressions for one row.
@@ -74,7 +87,7 @@ impl Stream {
         }
         let (is_sorted, input) = (self.is_grouped_by(keys), self.node.estimate);
         let per_row = keys.len() as f64 * cost::OPERATOR + if is_sorted { 0.0 } else { cost::HASH_BUILD };
-        let estimate = cost::per_row(input, per_row, group_count(state, keys, input.rows));
+        let estimate = cost::per_row(input, per_row, group_count(state, keys, &self.node));
         let node =
             Node::new(NodeKind::Distinct(Distinct { input: self.node, keys: keys.to_vec(), is_sorted }), estimate);
         Stream { node, order: if is_sorted { self.order } else { Vec::new() } }

@@ -144,8 +144,8 @@ pub fn is_in_replica_identity(table: &TableDescriptor, column: &str) -> bool {
     indexes::of(table).any(|index| Some(index.oid) == chosen && index.key_names().any(|key| key == column))
 }
 
-/// Checks ALTER INDEX … ALTER COLUMN `number` SET STATISTICS, which only an expression accepts.
-fn check_index_statistics(table: &TableDescriptor, name: &str, number: i16) -> SqlResult<()> {
+/// Runs ALTER INDEX … ALTER COLUMN `number` SET STATISTICS, which only an expression accepts.
+fn set_index_statistics(table: &mut TableDescriptor, name: &str, number: i16, target: i32) -> SqlResult<()> {
     let refuse = |message: String| SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message);
     let index = indexes::of(table).find(|index| index.name == name);
     let index = index.ok_or_else(|| refuse("cannot refer to non-index column by number".to_owned()))?;
@@ -157,10 +157,15 @@ fn check_index_statistics(table: &TableDescriptor, name: &str, number: i16) -> S
         refuse(format!("cannot alter statistics on {kind} column \"{}\" of index \"{name}\"", column.name))
     };
     match (&column.key, column.number) {
-        (None, _) => Err(of_kind("included")),
-        (_, 0) => Ok(()),
-        _ => Err(of_kind("non-expression").with_hint("Alter statistics on table column instead.")),
+        (None, _) => return Err(of_kind("included")),
+        (_, 0) => {}
+        _ => return Err(of_kind("non-expression").with_hint("Alter statistics on table column instead.")),
     }
+    let (oid, count) = (index.oid, index.columns.len());
+    let mut targets = Vec::from_iter((0..count).map(|at| table.index_statistics_target(oid, at).to_string()));
+    targets[number as usize - 1] = MAX_TARGET.min(target).to_string();
+    table.annotate_list(AnnotationKind::IndexStatistics, oid, &targets);
+    Ok(())
 }
 
 /// Validates the options of a key's operator class, such as `siglen`. Fails with 22023.
@@ -244,11 +249,11 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
         {
             return set_in_definition(&mut table.expression_indexes[at], said);
         }
-        Hint::IndexStatistics(number) => return check_index_statistics(table, relation, *number),
-        _ if relation != table.name => return Ok(()),
-        Hint::Statistics(_, target) if *target < -1 => {
+        Hint::Statistics(_, target) | Hint::IndexStatistics(_, target) if *target < -1 => {
             return Err(invalid(format!("statistics target {target} is too low")));
         }
+        Hint::IndexStatistics(number, target) => return set_index_statistics(table, relation, *number, *target),
+        _ if relation != table.name => return Ok(()),
         Hint::Statistics(name, target) => {
             (AnnotationKind::Statistics, column(name)?, Some(MAX_TARGET.min(*target).to_string()))
         }

@@ -62,6 +62,7 @@ pub mod savepoint;
 mod schema;
 pub mod sequence;
 pub mod split_keys;
+pub mod statistics;
 mod storage_parameters;
 pub mod stored_type;
 pub mod template;

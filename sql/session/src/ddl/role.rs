@@ -72,12 +72,7 @@ pub async fn run(
             role.comment.clone_from(text);
             "COMMENT"
         }
-        RoleStatement::LoginRules(text) => {
-            refuse(&catalog, &[(true, "permission denied to set parameter \"hba\"")])?;
-            text.as_deref().map(parse_rules).transpose()?;
-            roles.login_rules.clone_from(text);
-            "ALTER SYSTEM"
-        }
+        RoleStatement::LoginRules(text) => set_login_rules(&catalog, &mut roles, text.as_deref())?,
         RoleStatement::SystemSetting { name, value } if !placement::PARAMETERS.contains(&name.as_str()) => {
             set_system_setting(&catalog, &mut roles, name, value.as_deref()).map(|()| "ALTER SYSTEM")?
         }
@@ -87,6 +82,7 @@ pub async fn run(
         RoleStatement::SystemSetting { name, value } => {
             return set_placement(pending, name, value.as_deref()).map(|()| ("ALTER SYSTEM", notices));
         }
+        RoleStatement::ResetSystemSettings => reset_system_settings(&catalog, &mut roles)?,
         RoleStatement::Drop { roles: names, if_exists } => {
             names.iter().try_for_each(|name| drop_role(&catalog, &mut roles, (name, *if_exists), &mut notices))?;
             "DROP ROLE"
@@ -122,6 +118,23 @@ fn set_system_setting(catalog: &CatalogSnapshot, roles: &mut Roles, name: &str, 
         None => roles.system_settings.remove(name),
     };
     Ok(())
+}
+
+/// Runs ALTER SYSTEM SET or RESET for `hba`, and returns the command tag. Fails with 42501 unless the user is a
+/// superuser.
+fn set_login_rules(catalog: &CatalogSnapshot, roles: &mut Roles, text: Option<&str>) -> SqlResult<&'static str> {
+    refuse(catalog, &[(true, "permission denied to set parameter \"hba\"")])?;
+    text.map(parse_rules).transpose()?;
+    roles.login_rules = text.map(str::to_owned);
+    Ok("ALTER SYSTEM")
+}
+
+/// Runs ALTER SYSTEM RESET ALL, and returns the command tag. Fails with 42501 unless the user is a superuser.
+fn reset_system_settings(catalog: &CatalogSnapshot, roles: &mut Roles) -> SqlResult<&'static str> {
+    refuse(catalog, &[(true, "permission denied to perform ALTER SYSTEM RESET ALL")])?;
+    roles.system_settings.clear();
+    roles.placement.clear();
+    Ok("ALTER SYSTEM")
 }
 
 /// Runs GRANT or REVOKE on namespaces of the public KV service, and returns the command tag. Fails with 42501 unless

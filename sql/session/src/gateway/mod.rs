@@ -432,11 +432,12 @@ impl kv::GatewayService for Gateway {
             Some(Body::Signal(signal)) => {
                 GatewayResponse { signalled: self.backends.signal(&signal), ..GatewayResponse::default() }
             }
-            Some(Body::Counters(request)) if request.reset => {
+            Some(Body::Counters(request)) if request.reset || request.reset_oid != 0 => {
+                let only = Some(request.reset_oid).filter(|oid| *oid != 0);
                 self.catalog
                     .get()
                     .into_iter()
-                    .for_each(|catalog| self.counters().reset(&catalog.of(request.database_id)));
+                    .for_each(|catalog| self.counters().reset(&catalog.of(request.database_id), only, self.now_us()));
                 GatewayResponse::default()
             }
             Some(Body::Counters(_)) => {

@@ -22,6 +22,7 @@ use super::{
     evaluator::SessionEvaluator,
     portal::{Portal, PreparedStatement, RunningStatement, Tag, no_statement},
     session_functions::is_transaction_mode,
+    setting_descriptions::short_description,
     settings::{ROLE, SESSION_AUTHORIZATION, Settings, written},
     step::{RowBatch, RowShape},
     transaction::State,
@@ -270,7 +271,11 @@ impl Session {
         let name = show_name(variable);
         let runs = self.gateway.planner_runs().to_string();
         let rows: Vec<Vec<Datum>> = match name.as_str() {
-            "all" => self.settings.all().map(|(name, value)| vec![Datum::text(name), Datum::text(value)]).collect(),
+            "all" => {
+                let description = |name: &str| short_description(name).map_or(Datum::Null, Datum::text);
+                let row = |(name, value): (&str, &str)| vec![Datum::text(name), Datum::text(value), description(name)];
+                self.seen_settings()?.all().map(row).collect()
+            }
             "flaredb.planner_runs" => vec![vec![Datum::text(runs)]],
             name => vec![vec![Datum::text(self.seen_settings()?.show(name)?)]],
         };
@@ -369,7 +374,11 @@ impl Session {
                     now_us,
                     settings: &self.settings.format,
                 })?,
-                Err(error) if error.sqlstate != SqlState::FEATURE_NOT_SUPPORTED => return Err(error),
+                Err(error)
+                    if ![SqlState::FEATURE_NOT_SUPPORTED, SqlState::DATATYPE_MISMATCH].contains(&error.sqlstate) =>
+                {
+                    return Err(error);
+                }
                 Err(_) => self.planned_argument(argument, params.len() + 1, *pg_type).boxed().await?,
             });
         }
@@ -398,7 +407,9 @@ impl Session {
         let catalog = self.snapshot();
         let types = prepare.types.iter().map(|name| crate::ddl::type_name::of_parameter(name, &catalog));
         let prepared = self.prepare_command(sql.clone(), command.clone(), types.collect::<SqlResult<_>>()?);
-        self.keep_statement(&prepare.name, prepared.map_err(|error| error.shifted(*at))?, Some(text))?;
+        // PostgreSQL shows the client's whole message as the text of a prepared statement.
+        let text = if self.is_in_function() { text.to_owned() } else { self.backend.current_query() };
+        self.keep_statement(&prepare.name, prepared.map_err(|error| error.shifted(*at))?, Some(&text))?;
         Ok(RunningStatement::done("PREPARE"))
     }
 
@@ -572,6 +583,7 @@ impl Session {
         ddl::row_type::settle(&before, &mut pending)?;
         foreign_key::settle(&before, &mut pending)?;
         comment::settle(&before, &mut pending);
+        ddl::statistics::settle(&before, &mut pending)?;
         let features = ddl::cluster_version::gated_features(&before, &pending);
         self.gateway.check_cluster_version(&features).boxed().await?;
         crate::ddl::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
@@ -700,6 +712,9 @@ impl Session {
             schemas.push(schema.clone());
         }
         let check_bodies = self.settings.show("check_function_bodies").is_ok_and(|value| value == "on");
+        if matches!(tag.split_once(' '), Some((_, "FUNCTION" | "PROCEDURE" | "ROUTINE"))) {
+            self.check_routine_settings(sql, check_bodies && makes)?;
+        }
         let schemas = pending.catalog.searched().with_builtins(schemas);
         let facts = pg::SessionSnapshot { schemas, check_bodies, ..self.facts() };
         let sql = temporary.as_deref().unwrap_or(sql);
@@ -735,6 +750,7 @@ impl Session {
         };
         self.has_temporary |= schema.is_some_and(|schema| schema == self.temporary_schema());
         let (gateway, facts) = (&Arc::clone(&self.gateway), Arc::clone(&pending.facts));
+        let counters = Arc::clone(&self.transaction.cumulative.counters);
         let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
         let place = partition::DdlScope { gateway, transaction, facts: &facts };
         match statement {
@@ -745,7 +761,16 @@ impl Session {
                 ddl::partition_index::create((gateway, transaction), pending, create).await.map(Vec::from_iter)
             }
             Ddl::AlterTable(alter) => Box::pin(alter_table::run(place, pending, alter)).await,
-            Ddl::Truncate(statement) => truncate::truncate(gateway, pending, statement).await,
+            Ddl::Truncate(statement) => {
+                let before = Arc::clone(&pending.catalog);
+                let notices = truncate::truncate(gateway, pending, statement).await?;
+                for table in &pending.changes.put {
+                    if before.by_id(table.id).is_some_and(|old| old.storage_id != table.storage_id) {
+                        counters.truncated(catalog::oids::of(table.id));
+                    }
+                }
+                Ok(notices)
+            }
             Ddl::RebuildKeys(name) => {
                 Box::pin(ddl::rewrite::rebuild_keys(gateway, pending, name, transaction)).await.map(|()| Vec::new())
             }
@@ -769,7 +794,9 @@ pub(super) fn command_fields(statement: &Statement) -> Option<Arc<[Field]>> {
         Statement::ShowVariable { variable } => {
             let name = show_name(variable);
             if name == "all" {
-                return Some(Arc::new(["name", "setting"].map(|name| Field::computed(name, PgType::Text))));
+                return Some(Arc::new(
+                    ["name", "setting", "description"].map(|name| Field::computed(name, PgType::Text)),
+                ));
             }
             Some(Arc::new([Field::computed(written(&name), PgType::Text)]))
         }
@@ -779,14 +806,7 @@ pub(super) fn command_fields(statement: &Statement) -> Option<Arc<[Field]>> {
 
 /// Returns the name of the setting that a SHOW statement asks for.
 fn show_name(variable: &[Ident]) -> String {
-    let words: Vec<String> = variable.iter().map(|ident| ident.value.to_lowercase()).collect();
-    match words.join(" ").as_str() {
-        "transaction isolation level" => "transaction_isolation".to_owned(),
-        "time zone" => "timezone".to_owned(),
-        // sqlparser drops the SESSION of SHOW SESSION AUTHORIZATION.
-        "authorization" => SESSION_AUTHORIZATION.to_owned(),
-        _ => words.join("."),
-    }
+    variable.first().map(|name| name.value.to_lowercase()).unwrap_or_default()
 }
 
 /// Returns error 0A000 for a statement that is not implemented.

@@ -439,7 +439,7 @@ impl Session {
             }
             _ => self.copy_buffer(&copy.target, &rows, copy.single).await?,
         }
-        self.gateway.counters().add(Counter::Inserted, pg::oids::oid_of(copy.target.table.id), rows.len() as u64);
+        self.transaction.cumulative.counters.wrote(Counter::Inserted, &copy.target.table, rows.len() as u64);
         if copy.target.table.checks_new_rows() {
             let (state, (reader, _)) = (self.links("COPY FROM STDIN")?, self.reader().await?);
             let integrity = ConstraintEnforcer { reader: &reader, state: &state };

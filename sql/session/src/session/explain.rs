@@ -177,7 +177,9 @@ impl Session {
                 Some(("Planning Time", Property::Time(planning))),
                 options.analyze.then_some(("Execution Time", Property::Time(time))),
             ];
-            ExplainQuery { plan, summary: summary.into_iter().flatten().filter(|_| options.summary).collect() }
+            let settings = options.settings.then(|| ("Settings", Property::Pairs(self.settings.of_planner())));
+            let summary = summary.into_iter().flatten().filter(|_| options.summary);
+            ExplainQuery { plan, summary: settings.into_iter().chain(summary).collect() }
         };
         Ok(reports.into_iter().map(with_summary).collect())
     }

@@ -108,6 +108,14 @@ impl pg::Host for SessionHost<'_> {
         })
     }
 
+    fn begin_tracked_call(&self, is_sql: bool) -> bool {
+        self.session.try_borrow_mut().is_ok_and(|mut session| session.begin_tracked_call(is_sql))
+    }
+
+    fn end_tracked_call(&self, function: Option<u32>) {
+        self.session.borrow_mut().end_tracked_call(function);
+    }
+
     fn next_value(&self, schema: &str, sequence: &str) -> pg::Result<i64> {
         let written =
             self.scope.query.iter().flat_map(|query| &query.locks).filter(|(_, mode)| *mode == Mode::RowExclusive);

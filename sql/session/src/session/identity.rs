@@ -13,14 +13,22 @@ use catalog::{
     access::denied,
     error::{Severity, SqlError, SqlResult, SqlState},
 };
+use pg::settings::Assignment;
 
 use super::{
     Session,
     ignored_settings::switch,
-    settings::{Identity, ROLE, SEARCH_PATH, SESSION_AUTHORIZATION, default_of_ignored, needs_superuser},
+    setting_values::seed,
+    settings::{
+        Identity, ROLE, SEARCH_PATH, SEED, SESSION_AUTHORIZATION, TEXT_SEARCH, default_of_ignored, identity_setting,
+        needs_superuser,
+    },
     start_options,
 };
 use crate::config::{ClientAccess, Startup};
+
+/// The `pg_proc.oid` of `setseed`.
+const SETSEED: u32 = 1599;
 
 impl Session {
     /// Initialises a new session's settings: the defaults of its database and role, then those of the startup packet.
@@ -61,9 +69,12 @@ impl Session {
     /// with the transaction.
     pub(super) fn assign(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
         self.check_setting(name, self.settings.actor().user)?;
-        let is_configuration = name.eq_ignore_ascii_case(super::settings::TEXT_SEARCH);
+        let is_configuration = name.eq_ignore_ascii_case(TEXT_SEARCH);
         let configuration = value.filter(|_| is_configuration).map(|value| self.configuration(value)).transpose()?;
         self.apply_setting(name, configuration.as_deref().or(value), local)?;
+        if let Some(value) = value.filter(|_| name.eq_ignore_ascii_case(SEED)) {
+            pg::AnalyzerCatalog::new().inquire(SETSEED, &[pg::Value::Float8(seed(value)?)], &[])?;
+        }
         if !local {
             self.settings.keep_after_frames(name);
         }
@@ -105,7 +116,7 @@ impl Session {
 
     /// Changes a setting without a check of the user's privilege.
     fn apply_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
-        let of_identity = [ROLE, SESSION_AUTHORIZATION].into_iter().find(|known| known.eq_ignore_ascii_case(name));
+        let of_identity = identity_setting(name);
         self.before_setting();
         let changes = match (of_identity, value) {
             (Some(setting), _) => {
@@ -193,12 +204,50 @@ impl Session {
         // the saved copy would include the function's temporary values.
         self.before_setting();
         let (depth, catalog) = (self.settings.frames(), self.snapshot());
-        for (name, _) in settings.iter().filter_map(|setting| setting.split_once('=')) {
+        let (mut values, mut identities) = (Vec::new(), Vec::new());
+        for (name, value) in settings.iter().filter_map(|setting| setting.split_once('=')) {
             self.check_setting(name, user.unwrap_or(catalog.user()))?;
+            match identity_setting(name) {
+                Some(setting) => identities.push((setting, value)),
+                None if name == TEXT_SEARCH => values.push((name, self.configuration(value)?)),
+                None => values.push((name, value.to_owned())),
+            }
         }
         let user = user.map(|user| (user, catalog.roles().name_of(user)));
-        self.settings.enter_frame(settings, user).inspect_err(|_| self.leave_frames(depth))?;
-        Ok(depth)
+        let entered = self.settings.enter_frame(&values, user).and_then(|()| {
+            identities.into_iter().try_for_each(|(setting, name)| -> SqlResult<()> {
+                let identity = self.new_identity(setting, Some(name))?;
+                self.settings.assume_in_frame(identity, catalog.roles());
+                Ok(())
+            })
+        });
+        entered.inspect_err(|_| self.leave_frames(depth)).map(|()| depth)
+    }
+
+    /// Validates the SET clauses in `sql`, which creates or alters a function or a procedure. A role or a text search
+    /// configuration that does not exist causes a notice, and with `is_strict` also an error.
+    pub(super) fn check_routine_settings(&mut self, sql: &str, is_strict: bool) -> SqlResult<()> {
+        let Some(parsed) = pg::parse(sql).unwrap_or_default().pop() else { return Ok(()) };
+        for Assignment { name, value } in Assignment::of_routine(&parsed)? {
+            let (Some(name), Some(value)) = (name, value) else { continue };
+            self.check_setting(&name, self.settings.actor().user)?;
+            let (kind, found) = match identity_setting(&name) {
+                Some(setting) => ("role", self.new_identity(setting, Some(&value)).map(drop)),
+                None if name == TEXT_SEARCH => ("text search configuration", self.configuration(&value).map(drop)),
+                None => {
+                    self.settings.clone().set(&name, &value)?;
+                    continue;
+                }
+            };
+            if found.as_ref().is_err_and(|error| error.sqlstate == SqlState::INVALID_PARAMETER_VALUE) {
+                let message = format!("{kind} \"{value}\" does not exist");
+                self.notices.push(SqlError::notice(Severity::Notice, SqlState::UNDEFINED_OBJECT, message));
+            }
+            if is_strict {
+                found?;
+            }
+        }
+        Ok(())
     }
 
     /// Undoes the SET clauses and SECURITY DEFINER users of the functions that were entered since `enter_frame`

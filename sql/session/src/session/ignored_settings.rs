@@ -22,7 +22,7 @@ const SWITCHES: &str = "\
 /// Numeric settings with an optional unit, as `name=default`.
 const AMOUNTS: &str = "\
     backend_flush_after=0 client_connection_check_interval=0 commit_delay=0 commit_siblings=5 cpu_index_tuple_cost=0.005 \
-    cpu_operator_cost=0.0025 cpu_tuple_cost=0.01 cursor_tuple_fraction=0.1 default_statistics_target=100 \
+    cpu_operator_cost=0.0025 cpu_tuple_cost=0.01 cursor_tuple_fraction=0.1 \
     effective_cache_size=4GB effective_io_concurrency=1 from_collapse_limit=8 geqo_effort=5 geqo_generations=0 geqo_pool_size=0 \
     geqo_seed=0 geqo_selection_bias=2 geqo_threshold=12 gin_pending_list_limit=4MB hash_mem_multiplier=2 jit_above_cost=100000 \
     jit_inline_above_cost=500000 jit_optimize_above_cost=500000 join_collapse_limit=8 log_min_duration_sample=-1 \
@@ -43,8 +43,7 @@ const WORDS: &str = "\
     log_min_error_statement=error:debug5,debug4,debug3,debug2,debug1,info,notice,warning,error,log,fatal,panic \
     log_min_messages=warning:debug5,debug4,debug3,debug2,debug1,info,notice,warning,error,log,fatal,panic \
     password_encryption=scram-sha-256:md5,scram-sha-256 \
-    stats_fetch_consistency=cache:none,cache,snapshot \
-    track_functions=none:none,pl,all wal_compression=off:pglz,lz4,zstd,on,off";
+    wal_compression=off:pglz,lz4,zstd,on,off";
 
 /// String settings, as `name=default`.
 const TEXTS: &str = "\
@@ -170,7 +169,7 @@ mod tests {
         assert_eq!(value("Maintenance_Work_Mem", "1GB").as_deref(), Some("1GB"));
         assert_eq!(value("random_page_cost", "1.1").as_deref(), Some("1.1"));
         assert_eq!(value("force_parallel_mode", "1").as_deref(), Some("on"));
-        assert_eq!(value("stats_fetch_consistency", "sometimes"), None);
+        assert_eq!(value("constraint_exclusion", "sometimes"), None);
         assert_eq!(value("random_page_cost", "cheap"), None);
         assert!(find("array_nulls").is_none() && all().iter().all(|idle| idle.checked(idle.default).is_some()));
     }

@@ -52,7 +52,7 @@ pub(super) struct LogSettings {
 impl LogSettings {
     /// Parses the logging settings. `show` returns the value of a named setting, formatted as by SHOW.
     pub(super) fn parse<'a>(show: impl Fn(&str) -> &'a str) -> LogSettings {
-        let duration = |name| super::settings::duration(show(name)).map(Duration::from_millis);
+        let duration = |name| super::setting_values::duration(show(name)).map(Duration::from_millis);
         LogSettings {
             statement: match show("log_statement") {
                 "ddl" => LogClass::Ddl,

@@ -82,6 +82,7 @@ mod search_path;
 mod serializable;
 mod session_functions;
 mod setting_descriptions;
+mod setting_values;
 pub mod settings;
 mod simple;
 mod sizes;
@@ -195,6 +196,8 @@ impl Session {
         let backend = gateway.enter((startup, role, database), &catalog);
         let me = SessionId { gateway: gateway.id(), pid: backend.pid };
         let tables = TableLocks::new(gateway.config().clone(), Arc::clone(&catalog), me);
+        let database = catalog::oids::database(backend.database.id);
+        let counters = table::counters::SessionCounters::new(Arc::clone(gateway.counters()), database);
         let transaction = Transaction {
             state: State::Idle,
             fence: catalog.fence(backend.pid),
@@ -210,7 +213,7 @@ impl Session {
             old_snapshots: Default::default(),
 
             round_trips: None,
-            cumulative: None,
+            cumulative: cumulative_statistics::CumulativeStatistics::new(counters),
             lock_release: None,
         };
         let mut session = Session {

@@ -97,7 +97,7 @@ impl Session {
         self.backend.sequences.forget_ahead();
         self.transaction.was_ended_by_procedure = false;
         self.transaction.nextval_calls = 0;
-        self.transaction.cumulative = None;
+        self.transaction.cumulative.begin_statement();
         self.deadline =
             self.settings.typed.statement_timeout.map(|timeout| self.gateway.config().clock.now() + timeout);
         self.backend.advisory.check()

@@ -79,6 +79,7 @@ impl Session {
             settings,
             deferred,
         });
+        self.transaction.cumulative.counters.begin_subtransaction(self.transaction.savepoint_count());
         Ok(())
     }
 
@@ -99,6 +100,7 @@ impl Session {
         open.read_only = read_only;
         self.portals.values_mut().for_each(|portal| portal.savepoints = portal.savepoints.min(at));
         self.backend.sequences.set_read_only(read_only);
+        self.transaction.cumulative.counters.end_subtransactions(at, true);
         Ok(())
     }
 
@@ -163,6 +165,8 @@ impl Session {
         {
             self.transaction.state = State::Open(open);
         }
+        self.transaction.cumulative.counters.end_subtransactions(at, false);
+        self.transaction.cumulative.counters.begin_subtransaction(at + 1);
         self.restore_schema(at, restored).await
     }
 

@@ -86,13 +86,17 @@ impl Session {
             pg::check_table::NAME => Box::pin(self.call_check_table(&arguments[0])).await,
             "pg_export_snapshot" => self.export_snapshot().await.map(Datum::text),
             _ if super::large_objects::is_function(name) => Box::pin(self.large_object_function(name, arguments)).await,
-            "pg_stat_reset" | "pg_stat_statements_reset" => {
-                self.reset_statistics(name, arguments).await.map(|()| void())
+            "pg_stat_reset"
+            | "pg_stat_reset_single_function_counters"
+            | "pg_stat_reset_single_table_counters"
+            | "pg_stat_statements_reset" => self.reset_statistics(name, arguments).await.map(|()| void()),
+            _ if let Some(what) = name.strip_prefix("pg_stat_get_") => self.statistic(what, arguments).await,
+            "pg_stat_have_stats" => Box::pin(self.have_statistics(arguments)).await,
+            "pg_stat_clear_snapshot" => {
+                self.transaction.cumulative.clear_snapshot();
+                Ok(void())
             }
-            _ if let Some(what) = name.strip_prefix("pg_stat_get_") => match arguments {
-                [Datum::Oid(oid)] => self.statistic(what, *oid).await,
-                _ => Ok(Datum::Null),
-            },
+            "pg_settings_get_flags" => self.setting_flags(text(arguments, 0).unwrap_or_default()),
             "pg_postmaster_start_time" | "pg_conf_load_time" => {
                 Ok(Datum::TimestampTz(self.gateway.started_us() as i64))
             }
@@ -193,6 +197,16 @@ impl Session {
             Err(error) if is_true(arguments, 1) && error.sqlstate == SqlState::UNDEFINED_OBJECT => Ok(Datum::Null),
             Err(error) => Err(error),
         }
+    }
+
+    /// Implements `pg_settings_get_flags`, which is NULL for an unknown setting.
+    fn setting_flags(&self, name: &str) -> SqlResult<Datum> {
+        if self.settings.show(name).is_err() {
+            return Ok(Datum::Null);
+        }
+        let flags = super::setting_descriptions::flags_of(name).map(str::to_owned);
+        let array = PgType::Text.array().ok_or_else(|| SqlError::internal("text has no array type"))?;
+        catalog::types::values::datum(catalog::system::privileges::array(flags), array.plain())
     }
 
     /// Implements `set_config`, where NULL resets the setting. Returns the new value. Fails with 42704, 22023 or 55P02.

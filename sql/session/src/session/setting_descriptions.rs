@@ -21,8 +21,28 @@ pub(super) static DESCRIBED: LazyLock<HashMap<String, SettingDescription>> = Laz
         let rest = columns.map(|column| (column, fields.next().unwrap_or_default()));
         Some((name.to_lowercase(), SettingDescription { unit, vartype, rest }))
     };
-    include_str!("settings.txt").lines().filter(|line| !line.starts_with('#')).filter_map(line).collect()
+    let lines = include_str!("settings.txt").lines().chain(include_str!("extension_settings.txt").lines());
+    lines.filter(|line| !line.starts_with('#')).filter_map(line).collect()
 });
+
+/// The flags of each setting that has any, by its name in lower case.
+static FLAGS: LazyLock<HashMap<&str, Vec<&str>>> = LazyLock::new(|| {
+    let (mut all, lines) = (HashMap::<_, Vec<_>>::new(), include_str!("setting_flags.txt").lines());
+    for (flag, names) in lines.filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(' ')) {
+        names.split(' ').for_each(|name| all.entry(name).or_default().push(flag));
+    }
+    all
+});
+
+/// Returns a setting's flags, as `pg_settings_get_flags` lists them.
+pub(super) fn flags_of(name: &str) -> impl Iterator<Item = &'static str> + use<> {
+    FLAGS.get(name.to_lowercase().as_str()).into_iter().flatten().copied()
+}
+
+/// Returns a setting's `pg_settings.short_desc`.
+pub(super) fn short_description(name: &str) -> Option<&'static str> {
+    DESCRIBED.get(&name.to_lowercase()).map(|known| known.rest[5].1)
+}
 
 /// The units of settings, each with its size in bytes (memory units) or in milliseconds (time units).
 const UNITS: [(&str, f64); 13] = [

@@ -16,14 +16,17 @@ use catalog::{
     types::FormatSettings,
 };
 use executor::plan_cache::PlanCacheMode;
-use pg::{DateFormat, DateOrder, DateStyle, IntervalStyle};
 use planner::plan::ColumnarMode;
 use table::write::Isolation;
 
 use super::{
     ignored_settings::{self, IgnoredSetting},
     log_settings::{self, LogSettings, TRACE_SAMPLE_RATE},
-    setting_descriptions::{canonical_amount, with_choices},
+    setting_descriptions::{canonical_amount, flags_of, with_choices},
+    setting_values::{
+        check_custom_name, check_threshold, date_format, date_style, duration, interval_style, invalid, is_custom_name,
+        seed, shown_duration, timeout, unchangeable, unrecognized,
+    },
     time_zone,
 };
 
@@ -66,6 +69,8 @@ enum Kind {
     BytesOrUnlimited,
     /// A number from 0 to 1.
     Fraction,
+    /// A seed for `random()`, which is not kept.
+    Seed,
 }
 
 struct Row {
@@ -141,7 +146,7 @@ const ROWS: &[Row] = &[
     row("tcp_keepalives_interval", "0", Kind::Free, false),
     row("tcp_keepalives_count", "0", Kind::Free, false),
     row("tcp_user_timeout", "0", Kind::Free, false),
-    row("default_with_oids", "off", Kind::DefaultOnly, false),
+    row(WITH_OIDS, "off", Kind::DefaultOnly, false),
     row("ssl_renegotiation_limit", "0", Kind::Integer(0, 0), false),
     row("array_nulls", "on", Kind::DefaultOnly, false),
     row("transform_null_equals", "off", Kind::DefaultOnly, false),
@@ -156,6 +161,10 @@ const ROWS: &[Row] = &[
     row(READ_FROM, "leader", Kind::OneOf(&["leader", "nearest"]), false),
     row(COLUMNAR, "auto", Kind::OneOf(&["auto", "force", "off"]), false),
     row("plan_cache_mode", "auto", Kind::OneOf(&["auto", "force_generic_plan", "force_custom_plan"]), false),
+    row(STATISTICS_TARGET, "100", Kind::Integer(1, 10_000), false),
+    row(FETCH_CONSISTENCY, "cache", Kind::OneOf(&["none", "cache", "snapshot"]), false),
+    row("track_functions", "none", Kind::OneOf(&["none", "pl", "all"]), false),
+    row(SEED, "unavailable", Kind::Seed, false),
     row("deadlock_timeout", "1s", Kind::PositiveDuration, false),
     row("log_connections", "off", BOOL, false),
     row("log_disconnections", "off", BOOL, false),
@@ -200,10 +209,24 @@ pub(super) fn needs_superuser(name: &str) -> bool {
 pub(super) const ROLE: &str = "role";
 pub(super) const SESSION_AUTHORIZATION: &str = "session_authorization";
 const IS_SUPERUSER: &str = "is_superuser";
+
+/// Returns [`ROLE`] or [`SESSION_AUTHORIZATION`] if `name` is a spelling of it.
+pub(super) fn identity_setting(name: &str) -> Option<&'static str> {
+    [ROLE, SESSION_AUTHORIZATION].into_iter().find(|known| known.eq_ignore_ascii_case(name))
+}
+
 /// The setting with the schemas in which unqualified names are resolved.
 pub(super) const SEARCH_PATH: &str = "search_path";
 /// The setting with the default text search configuration.
 pub(super) const TEXT_SEARCH: &str = "default_text_search_config";
+/// The setting with the length of the lists of values that ANALYZE collects.
+pub(super) const STATISTICS_TARGET: &str = "default_statistics_target";
+/// The setting that says how long a transaction keeps the cumulative statistics that it has read.
+pub(super) const FETCH_CONSISTENCY: &str = "stats_fetch_consistency";
+/// The setting whose assignment calls `setseed`.
+pub(super) const SEED: &str = "seed";
+/// A setting that old dumps turn off.
+const WITH_OIDS: &str = "default_with_oids";
 /// The setting that chooses between current reads from leaders and stale reads from the nearest replica.
 const READ_FROM: &str = "flaredb.read_from";
 /// The setting that controls which parts of a query run in the columnar engine instead of the row executor.
@@ -243,6 +266,16 @@ pub struct Settings {
     /// The cluster-wide values set by ALTER SYSTEM, which are stored in the catalog's `Roles` record. They apply unless
     /// the session has set its own value.
     system: Option<Arc<Roles>>,
+    /// Whether LOAD has reserved the prefix `plpgsql.` for that language's own settings.
+    reserves_plpgsql: bool,
+}
+
+/// The functions whose calls are counted: the values of `track_functions`.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum TrackFunctions {
+    None,
+    Procedural,
+    All,
 }
 
 /// The typed values of frequently read settings. They are parsed once, when a setting changes.
@@ -261,6 +294,7 @@ pub(super) struct ParsedSettings {
     pub plan_cache_mode: PlanCacheMode,
     pub client_encoding: pg::Encoding,
     pub log: LogSettings,
+    pub track_functions: TrackFunctions,
     row_security: bool,
     replica: bool,
 }
@@ -278,6 +312,8 @@ struct Frame {
     user: Option<(u32, String)>,
     /// The settings that the function's SET clauses change, with the values to restore.
     outer: Vec<(String, String)>,
+    /// The values whose roles to restore, if a SET clause changes `role` or `session_authorization`.
+    outer_roles: Option<Arc<StoredValues>>,
 }
 
 /// The values of the built-in settings by their index in [`ROWS`], and those of custom settings such as `app.user`.
@@ -369,19 +405,11 @@ fn place(name: &str) -> SqlResult<SettingSlot> {
     if let Some(idle) = ignored_settings::find(name) {
         return Ok(SettingSlot::Ignored(idle));
     }
-    let is_word = |part: &str| {
-        part.starts_with(|c: char| c.is_alphabetic() || c == '_')
-            && part.chars().all(|c| c.is_alphanumeric() || c == '_' || c == '$')
-    };
     let lower = name.to_lowercase();
-    if lower.contains('.') && !lower.starts_with("flaredb.") && lower.split('.').all(is_word) {
+    if is_custom_name(&lower) && !lower.starts_with("flaredb.") {
         return Ok(SettingSlot::Custom(lower));
     }
     Err(unrecognized(name))
-}
-
-fn unrecognized(name: &str) -> SqlError {
-    SqlError::new(SqlState::UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""))
 }
 
 impl Default for Settings {
@@ -408,6 +436,7 @@ impl Default for Settings {
             plan_cache_mode: PlanCacheMode::Auto,
             client_encoding: pg::Encoding::default(),
             log: LogSettings::default(),
+            track_functions: TrackFunctions::None,
             row_security: true,
             replica: false,
         };
@@ -422,6 +451,7 @@ impl Default for Settings {
             frames: Vec::new(),
             generation: 0,
             system: None,
+            reserves_plpgsql: false,
         }
     }
 }
@@ -470,12 +500,19 @@ impl Settings {
     }
     /// Applies a function's SET clauses and SECURITY DEFINER user. Even after an error, the caller must undo them with
     /// `leave_frames`.
-    pub(super) fn enter_frame(&mut self, settings: &[String], user: Option<(u32, String)>) -> SqlResult<()> {
-        let mut settings = settings.iter().filter_map(|setting| setting.split_once('='));
-        let outer = settings.clone().map(|(name, _)| (name.to_owned(), self.show(name).unwrap_or_default().to_owned()));
-        self.frames.push(Frame { user, outer: outer.collect() });
+    pub(super) fn enter_frame(&mut self, settings: &[(&str, String)], user: Option<(u32, String)>) -> SqlResult<()> {
+        let outer =
+            settings.iter().map(|(name, _)| ((*name).to_owned(), self.show(name).unwrap_or_default().to_owned()));
+        self.frames.push(Frame { user, outer: outer.collect(), outer_roles: None });
         self.name_users();
-        settings.try_for_each(|(name, value)| self.set(name, value).map(drop))
+        settings.iter().try_for_each(|(name, value)| self.set(name, value).map(drop))
+    }
+    /// Like `assume`, until the innermost running function returns.
+    pub(super) fn assume_in_frame(&mut self, identity: Identity, roles: &Roles) {
+        if let Some(frame) = self.frames.last_mut() {
+            frame.outer_roles.get_or_insert_with(|| Arc::clone(&self.values));
+        }
+        self.assume(identity, roles);
     }
     /// Undoes the SET clauses and SECURITY DEFINER users of nested function calls, innermost first, until only `depth`
     /// frames remain.
@@ -486,12 +523,21 @@ impl Settings {
             // Restore the values from before the function's SET clauses. Ignore errors: if a setting cannot be
             // restored, the SET clause could not change it either.
             frame.outer.iter().for_each(|(name, value)| drop(self.set(name, value)));
+            if let Some(outer) = frame.outer_roles {
+                Arc::make_mut(&mut self.values).identity = outer.identity;
+                for at in [SESSION_AUTHORIZATION, ROLE, IS_SUPERUSER].map(|name| PLACES[name]) {
+                    self.store(at, outer.rows[at].clone());
+                }
+            }
             self.name_users();
         }
     }
     /// Lets a setting's current value outlast the SET clauses of the running functions, as SET without LOCAL does.
     pub(super) fn keep_after_frames(&mut self, name: &str) {
-        self.frames.iter_mut().for_each(|frame| frame.outer.retain(|(own, _)| !own.eq_ignore_ascii_case(name)));
+        for frame in &mut self.frames {
+            frame.outer.retain(|(own, _)| !own.eq_ignore_ascii_case(name));
+            frame.outer_roles.take_if(|_| identity_setting(name).is_some());
+        }
     }
 
     fn name_users(&mut self) {
@@ -515,20 +561,41 @@ impl Settings {
             SettingSlot::Ignored(idle) => Ok(self.values.own.get(idle.name).map_or(idle.default, String::as_str)),
         }
     }
-    /// Returns the settings for SHOW ALL. As in PostgreSQL, custom settings are omitted.
+    /// Returns the settings for SHOW ALL. As in PostgreSQL, custom settings are omitted, but not those of extensions.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let rows = ROWS.iter().enumerate().map(|(at, row)| (row.name, self.value(at)));
         let idle = |idle: &'static IgnoredSetting| {
             (idle.name, self.values.own.get(idle.name).map_or(idle.default, String::as_str))
         };
         let mut all: Vec<_> = rows.chain(ignored_settings::all().iter().map(idle)).collect();
-        // PostgreSQL accepts these settings for the sake of old dumps and drivers, but hides them from SHOW ALL.
-        all.retain(|(name, _)| !matches!(*name, "default_with_oids" | "ssl_renegotiation_limit"));
+        all.extend(pg::extensions::settings().map(|(name, default)| (name, self.show(name).unwrap_or(default))));
+        all.retain(|(name, _)| !flags_of(name).any(|flag| flag == "NO_SHOW_ALL"));
         all.sort_by_key(|(name, _)| name.to_lowercase());
         all.into_iter()
     }
-    /// Runs SET. Returns the change if ParameterStatus reports this setting. Fails with 42704, 22023 or 55P02.
+    /// Returns the settings that EXPLAIN (SETTINGS) lists: those of the planner that do not have their defaults.
+    pub(super) fn of_planner(&self) -> Vec<(&'static str, String)> {
+        let default = Settings::default();
+        let is_listed = |name: &str, value: &str| {
+            (name == COLUMNAR || flags_of(name).any(|flag| flag == "EXPLAIN")) && default.show(name).ok() != Some(value)
+        };
+        self.all()
+            .filter(|(name, value)| is_listed(name, value))
+            .map(|(name, value)| (name, value.to_owned()))
+            .collect()
+    }
+    /// Reserves the prefix `plpgsql.`. Removes the custom settings that PL/pgSQL does not know, and returns their names.
+    pub(super) fn reserve_plpgsql(&mut self) -> Vec<String> {
+        self.reserves_plpgsql = true;
+        let unknown =
+            Vec::from_iter(self.values.own.keys().filter(|name| check_custom_name(name, true).is_err()).cloned());
+        Arc::make_mut(&mut self.values).own.retain(|name, _| !unknown.contains(name));
+        self.tell_extensions();
+        unknown
+    }
+    /// Runs SET. Returns the change if ParameterStatus reports this setting. Fails with 42704, 42602, 22023 or 55P02.
     pub fn set(&mut self, name: &str, value: &str) -> SqlResult<Option<(String, String)>> {
+        check_custom_name(name, self.reserves_plpgsql)?;
         match place(name)? {
             SettingSlot::BuiltIn(at) => {
                 let value = self.checked(&ROWS[at], value)?;
@@ -575,6 +642,7 @@ impl Settings {
     }
     /// Runs RESET, which restores the session's initial value. Returns the change to report, if any.
     pub fn reset(&mut self, name: &str) -> SqlResult<Option<(String, String)>> {
+        check_custom_name(name, self.reserves_plpgsql)?;
         match place(name)? {
             SettingSlot::BuiltIn(at) if ROWS[at].kind == Kind::Fixed => Err(unchangeable(ROWS[at].name)),
             SettingSlot::Ignored(idle) if idle.is_fixed() => Err(unchangeable(idle.name)),
@@ -719,6 +787,13 @@ impl Settings {
                     _ => PlanCacheMode::Auto,
                 }
             }
+            "track_functions" => {
+                self.typed.track_functions = match value.as_str() {
+                    "pl" => TrackFunctions::Procedural,
+                    "all" => TrackFunctions::All,
+                    _ => TrackFunctions::None,
+                }
+            }
             READ_FROM => self.typed.reads_nearest = value == "nearest",
             "DateStyle" => self.format.date_format = date_format(value),
             "IntervalStyle" => self.format.interval_style = interval_style(value),
@@ -736,6 +811,13 @@ impl Settings {
         Ok(match row.kind {
             Kind::Fixed => return Err(unchangeable(row.name)),
             Kind::Free => value.to_owned(),
+            Kind::Seed => seed(value).map(|_| row.default.to_owned())?,
+            Kind::DefaultOnly if row.name == WITH_OIDS && ignored_settings::switch(value) == Some(true) => {
+                return Err(SqlError::new(
+                    SqlState::FEATURE_NOT_SUPPORTED,
+                    "tables declared WITH OIDS are not supported",
+                ));
+            }
             Kind::CLocale if ["C", "POSIX", "C.UTF-8", "C.utf8"].contains(&value) => value.to_owned(),
             Kind::DefaultOnly | Kind::CLocale => {
                 let is_same = |on| ignored_settings::switch(row.default) == Some(on);
@@ -786,109 +868,6 @@ impl Settings {
     }
 }
 
-/// Returns the error 55P02 for a setting that no session can change.
-fn unchangeable(name: &str) -> SqlError {
-    let when = match super::setting_descriptions::context_of(name) {
-        "postmaster" => " without restarting the server",
-        "sighup" => " now",
-        _ => "",
-    };
-    SqlError::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, format!("parameter \"{name}\" cannot be changed{when}"))
-}
-
-fn invalid(name: &str, value: &str) -> SqlError {
-    let message = format!("invalid value for parameter \"{name}\": \"{value}\"");
-    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
-}
-
-/// Returns a DateStyle value as SHOW prints it, such as `Postgres, DMY`. An omitted part keeps its value from `before`.
-fn date_style(value: &str, before: &str) -> Option<String> {
-    let (mut style, mut order) = before.split_once(", ").unwrap_or(("ISO", "MDY"));
-    for word in value.split(',').map(|word| word.trim().to_lowercase()) {
-        match word.as_str() {
-            "iso" => style = "ISO",
-            "sql" => style = "SQL",
-            "german" => style = "German",
-            word if word.starts_with("postgres") => style = "Postgres",
-            "mdy" | "us" | "noneuro" | "noneuropean" => order = "MDY",
-            "dmy" | "euro" | "european" => order = "DMY",
-            "ymd" => order = "YMD",
-            "default" => (style, order) = ("ISO", "MDY"),
-            _ => return None,
-        }
-    }
-    if value.to_lowercase().contains("german") && !value.contains(',') {
-        order = "DMY";
-    }
-    Some(format!("{style}, {order}"))
-}
-
-/// Fails with 22023 unless `value` is a number from 0 to 1.
-fn check_threshold(name: &str, value: &str) -> SqlResult<()> {
-    match value.trim().parse::<f64>() {
-        Ok(number) if (0.0..=1.0).contains(&number) => Ok(()),
-        Ok(number) => {
-            let message = format!("{number} is outside the valid range for parameter \"{name}\" (0 .. 1)");
-            Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
-        }
-        Err(_) => Err(invalid(name, value)),
-    }
-}
-
-fn date_format(value: &str) -> DateFormat {
-    let (style, order) = value.split_once(", ").unwrap_or_default();
-    let style = match style {
-        "SQL" => DateStyle::Sql,
-        "German" => DateStyle::German,
-        "Postgres" => DateStyle::Postgres,
-        _ => DateStyle::Iso,
-    };
-    let order = match order {
-        "DMY" => DateOrder::Dmy,
-        "YMD" => DateOrder::Ymd,
-        _ => DateOrder::Mdy,
-    };
-    DateFormat { style, order }
-}
-
-fn interval_style(value: &str) -> IntervalStyle {
-    match value {
-        "postgres_verbose" => IntervalStyle::PostgresVerbose,
-        "sql_standard" => IntervalStyle::SqlStandard,
-        "iso_8601" => IntervalStyle::Iso8601,
-        _ => IntervalStyle::Postgres,
-    }
-}
-
-/// Formats a duration as SHOW does: in the largest unit that divides it, such as `2s` for 2000 ms.
-fn shown_duration(milliseconds: u64) -> String {
-    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s"), (1, "ms")];
-    let unit = units.iter().find(|(size, _)| milliseconds > 0 && milliseconds.is_multiple_of(*size));
-    unit.map_or_else(|| "0".to_owned(), |(size, name)| format!("{}{name}", milliseconds / size))
-}
-
-/// Parses a timeout setting. 0 means no timeout, and gives `None`.
-fn timeout(value: &str) -> Option<Duration> {
-    duration(value).filter(|milliseconds| *milliseconds > 0).map(Duration::from_millis)
-}
-
-/// Parses a duration such as `250`, `250ms`, `2s`, `1min`, `1h` or `1d` into milliseconds.
-pub(super) fn duration(value: &str) -> Option<u64> {
-    let value = value.trim();
-    let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
-    let number = digits.trim_end().parse::<f64>().ok().filter(|number| *number >= 0.0)?;
-    let unit = match &value[digits.len()..] {
-        "us" => 0.001,
-        "" | "ms" => 1.0,
-        "s" => 1000.0,
-        "min" => 60_000.0,
-        "h" => 3_600_000.0,
-        "d" => 86_400_000.0,
-        _ => return None,
-    };
-    Some((number * unit).round_ties_even()).filter(|ms| *ms <= f64::from(i32::MAX)).map(|ms| ms as u64)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -899,7 +878,7 @@ mod tests {
         let undescribed = Settings::default().all().map(|(name, _)| name).collect::<Vec<_>>();
         let undescribed =
             undescribed.into_iter().filter(|name| super::super::setting_descriptions::context_of(name).is_empty());
-        let expected = [COLUMNAR, READ_FROM, TRACE_SAMPLE_RATE, IS_SUPERUSER, ROLE, SESSION_AUTHORIZATION];
+        let expected = [COLUMNAR, READ_FROM, TRACE_SAMPLE_RATE];
         assert_eq!(Vec::from_iter(undescribed), expected);
         assert!(needs_superuser(REPLICATION_ROLE) && needs_superuser("LOG_STATEMENT") && !needs_superuser("work_mem"));
     }
@@ -952,6 +931,6 @@ mod tests {
         settings.restore(&before);
         assert_eq!(settings.show("app.user").unwrap(), "", "known from now on, and empty");
         assert_eq!(settings.set("flaredb.nonsense", "1").unwrap_err().sqlstate, SqlState::UNDEFINED_OBJECT);
-        assert_eq!(settings.set("a b.c", "1").unwrap_err().sqlstate, SqlState::UNDEFINED_OBJECT);
+        assert_eq!(settings.set("a b.c", "1").unwrap_err().sqlstate, SqlState::INVALID_NAME);
     }
 }

@@ -167,8 +167,8 @@ pub(super) struct Transaction {
     pub old_snapshots: BTreeMap<u32, Option<Arc<OldSnapshot>>>,
     /// Counts the KV round trips of the running statement, for EXPLAIN ANALYZE.
     pub round_trips: Option<kv::RoundTrips>,
-    /// The `pg_stat_*` counters, cached from their first use in the running statement.
-    pub cumulative: Option<Arc<super::cumulative_statistics::CumulativeStatistics>>,
+    /// The transaction's counts for the `pg_stat_*` views, and what it has read of those views.
+    pub cumulative: super::cumulative_statistics::CumulativeStatistics,
     /// A future that completes when the row locks of the last aborted transaction or subtransaction are released.
     pub lock_release: Option<LockRelease>,
 }
@@ -336,7 +336,7 @@ impl Session {
     /// Returns the reader through which a statement accesses rows. If the transaction has created or rewritten tables,
     /// also returns a separate KV transaction in which the statement writes to those tables.
     pub(super) async fn reader(&mut self) -> SqlResult<(Reader, Option<Txn>)> {
-        let mut reader = Reader::new(self.txn().await?, Arc::clone(self.gateway.counters()));
+        let mut reader = Reader::new(self.txn().await?, Arc::clone(&self.transaction.cumulative.counters));
         self.add_old_snapshots(&mut reader);
         if let Some(trips) = &self.transaction.round_trips {
             reader = reader.counting(trips);
@@ -663,6 +663,7 @@ impl Session {
         }
         (self.transaction.snapshot_catalog, self.transaction.message_us) = (None, None);
         self.transaction.old_snapshots.clear();
+        self.transaction.cumulative.end_transaction(committed);
         self.backend.sequences.set_lock_owner(None);
         self.transaction.fence.end();
         self.end_cursors(committed);

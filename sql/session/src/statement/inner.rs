@@ -72,6 +72,7 @@ pub fn explain(sql: &str) -> SqlResult<ExplainStatement> {
         costs: is_on("costs", true)?,
         timing: is_on("timing", analyze)?,
         summary: is_on("summary", analyze)?,
+        settings: is_on("settings", false)?,
         format: last("format").map_or(Ok(Format::Text), format)?,
     };
     Ok(ExplainStatement { inner: InnerStatement::parse(explain.statement)?, options })
@@ -90,7 +91,7 @@ fn format(option: &RawCopyOption) -> SqlResult<Format> {
     }
 }
 
-/// Validates one option of EXPLAIN. SETTINGS, BUFFERS and WAL are accepted, but add nothing to the output.
+/// Validates one option of EXPLAIN. BUFFERS and WAL are accepted, but add nothing to the output.
 fn check_option(option: &RawCopyOption, analyze: bool) -> SqlResult<()> {
     match option.name.as_str() {
         "wal" | "timing" if copy::boolean(option)? && !analyze => {

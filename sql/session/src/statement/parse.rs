@@ -61,10 +61,18 @@ pub fn parse_one(sql: &str) -> SqlResult<Command> {
             let fetch = pg::Fetch::parse(sql).map_err(|error| SqlError::located(error, sql))?;
             return Ok(Command::Fetch(Arc::new(fetch)));
         }
+        "SHOW" => return show(sql),
         "CALL" | "DO" | "MERGE" => return by_grammar(sql),
         _ => {}
     }
     statement(sql, sql)
+}
+
+/// Parses SHOW with PostgreSQL's grammar, and returns it with the setting's whole name as one identifier.
+fn show(sql: &str) -> SqlResult<Command> {
+    let Command::Utility(parsed) = by_grammar(sql)? else { return Err(SqlError::internal("no SHOW")) };
+    let name = pg::settings::shown_setting(&parsed).unwrap_or_default();
+    Ok(Command::Sql(Arc::new(ast::Statement::ShowVariable { variable: vec![ast::Ident::new(name)] })))
 }
 
 /// Parses the text `parsed` with sqlparser. Error positions refer to `sql`, the text that the client wrote.

@@ -2,6 +2,7 @@
 
 mod large_objects;
 mod statistics;
+mod statistics_objects;
 
 use std::sync::Arc;
 
@@ -43,6 +44,12 @@ pub async fn of_scan(
     }
     if (schema, name) == (PG_CATALOG, "pg_stats") {
         return statistics::pg_stats(snapshot, txn.client()).await.map(Arc::new);
+    }
+    if (schema, name) == (PG_CATALOG, "pg_statistic") {
+        return statistics::pg_statistic(snapshot, txn.client()).await.map(Arc::new);
+    }
+    if schema == PG_CATALOG && statistics_objects::NAMES.contains(&name) {
+        return statistics_objects::rows(name, snapshot, txn.client()).await.map(Arc::new);
     }
     let objects = || LargeObjects::new(txn.clone(), snapshot.searched().database);
     match (schema, name) {

@@ -1,14 +1,16 @@
 //! Cumulative statistics (PostgreSQL manual, 28.2): counts of the activity of a gateway's sessions since it started.
 //!
 //! ```text
-//!   statements ── Reader::count ──► Counters of this gateway ──┐
-//!                                   Counters of other gateways ─┴─► Totals ──► pg_stat_user_tables and others
+//!   statements ──► SessionCounters ── end of the transaction ──► Counters of this gateway ───┐
+//!                                                                Counters of other gateways ─┴─► Totals ──► views
 //! ```
 //!
 //! Counters live in memory, so a node that restarts begins at zero. As in PostgreSQL, work that is rolled back counts too.
 
+mod session;
+
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::atomic::{AtomicU64, Ordering},
 };
 
@@ -16,16 +18,18 @@ use catalog::{CatalogSnapshot, error::SqlResult, system::oids};
 use dashmap::DashMap;
 use proto::wire::{CounterStatus, CountersRequest, gateway_request::Body};
 
+pub use self::session::SessionCounters;
+
 /// The kinds of counters. Each counter belongs to an oid. The numeric values are part of the wire format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Counter {
     /// For a table, the number of full scans. For an index, the number of index scans.
     Scans = 0,
-    /// The number of rows inserted into a table.
+    /// The number of rows inserted into a table, or into all tables of a database.
     Inserted = 1,
-    /// The number of rows updated in a table.
+    /// The number of rows updated in a table or a database.
     Updated = 2,
-    /// The number of rows deleted from a table.
+    /// The number of rows deleted from a table or a database.
     Deleted = 3,
     /// The number of rows inserted, updated or deleted since this SQL node last analysed the table.
     Unanalysed = 4,
@@ -33,6 +37,23 @@ pub enum Counter {
     Commits = 5,
     /// The number of rolled back transactions in a database.
     Rollbacks = 6,
+    /// The rows inserted less those deleted, modulo 2⁶⁴, without the changes that were rolled back. It belongs to a
+    /// table's [origin](catalog::TableDescriptor::origin) instead of an oid, so that TRUNCATE starts it anew.
+    NetRows = 7,
+    /// The number of times that ANALYZE has run on a table.
+    Analyses = 8,
+    /// The number of automatic analyses of a table.
+    AutomaticAnalyses = 9,
+    /// The number of sessions that have connected to a database.
+    Sessions = 10,
+    /// When the counters of a database were last reset, in microseconds since 1970.
+    ResetTime = 11,
+    /// The number of tracked calls of a function.
+    Calls = 12,
+    /// The time of those calls, in microseconds.
+    CallMicros = 13,
+    /// The same without the time of the tracked calls within them.
+    OwnCallMicros = 14,
 }
 
 /// The cumulative statistics counters of one SQL node.
@@ -46,9 +67,6 @@ impl Counters {
         // Only the first count needs the map's write lock.
         if self.0.get(&key).map(|value| value.fetch_add(count, Ordering::Relaxed)).is_none() {
             self.0.entry(key).or_default().fetch_add(count, Ordering::Relaxed);
-        }
-        if matches!(counter, Counter::Inserted | Counter::Updated | Counter::Deleted) {
-            self.add(Counter::Unanalysed, oid, count);
         }
     }
 
@@ -68,19 +86,37 @@ impl Counters {
         all.into_iter().map(|((counter, oid), value)| CounterStatus { counter, oid, value }).collect()
     }
 
-    /// Removes the counters of one database.
-    pub fn reset(&self, database: &CatalogSnapshot) {
-        let own = oids::database(database.searched().database);
-        self.0.retain(|(_, oid), _| *oid != own && database.table_with(*oid).is_none());
+    /// Removes the counters of one database, or `only` those of one of its objects. `now_us` is the time, in
+    /// microseconds since 1970.
+    pub fn reset(&self, database: &CatalogSnapshot, only: Option<u32>, now_us: u64) {
+        let (own, is_meant) =
+            (oids::database(database.searched().database), |oid: u32| only.is_none_or(|own| own == oid));
+        let tables = database.tables().filter(|table| is_meant(oids::of(table.id)));
+        let origins = BTreeSet::from_iter(tables.map(|table| table.origin()));
+        self.0.retain(|&(counter, id), _| match counter == Counter::NetRows as u32 {
+            true => !origins.contains(&id),
+            false => !is_meant(id) || (id != own && database.table_with(id).is_none() && !is_function(database, id)),
+        });
+        self.clear(Counter::ResetTime, own);
+        self.add(Counter::ResetTime, own, now_us);
     }
 
-    /// Removes the counters of dropped objects. A table whose id is higher than any in `catalog` may be new and not yet
-    /// committed, so its counters are kept.
+    /// Removes the counters of dropped objects. An object whose id is higher than any in `catalog` may be new and not
+    /// yet committed, so its counters are kept.
     pub fn prune(&self, catalog: &CatalogSnapshot) {
+        let origins = BTreeSet::from_iter(catalog.tables().map(|table| table.origin()));
+        let newest = origins.last().copied().unwrap_or(0).max(catalog.highest_id());
         let is_new = |oid: u32| pg::oids::table_of(oid).is_some_and(|id| id > catalog.highest_id());
         let is_database = |oid: u32| catalog.databases().any(|known| oids::database(known.id) == oid);
-        self.0.retain(|(_, oid), _| catalog.table_with(*oid).is_some() || is_new(*oid) || is_database(*oid));
+        self.0.retain(|&(counter, id), _| match counter == Counter::NetRows as u32 {
+            true => origins.contains(&id) || id > newest,
+            false => catalog.table_with(id).is_some() || is_new(id) || is_function(catalog, id) || is_database(id),
+        });
     }
+}
+
+fn is_function(catalog: &CatalogSnapshot, oid: u32) -> bool {
+    pg::oids::object_of(oid).and_then(|id| catalog.object(id)).is_some_and(|own| own.kind == pg::ObjectKind::Function)
 }
 
 /// The counters summed over all gateways that answered.
@@ -93,13 +129,15 @@ impl Totals {
         let (answers, mut sums) =
             (client.ask_gateways(Body::Counters(CountersRequest::default())).await?, BTreeMap::new());
         for status in answers.iter().flat_map(|answer| &answer.counters) {
-            *sums.entry((status.counter, status.oid)).or_default() += status.value;
+            let sum: &mut u64 = sums.entry((status.counter, status.oid)).or_default();
+            let is_time = status.counter == Counter::ResetTime as u32;
+            *sum = if is_time { status.value.max(*sum) } else { sum.wrapping_add(status.value) };
         }
         Ok(Totals(sums))
     }
 
-    /// Returns the cluster-wide value of a counter.
-    pub fn get(&self, counter: Counter, oid: u32) -> u64 {
-        self.0.get(&(counter as u32, oid)).copied().unwrap_or(0)
+    /// Returns the cluster-wide value of a counter, or `None` if no gateway has it.
+    pub fn get(&self, counter: Counter, oid: u32) -> Option<u64> {
+        self.0.get(&(counter as u32, oid)).copied()
     }
 }

@@ -3,6 +3,7 @@
 //! ```text
 //!   system table 15, index 0    storage id u32 → Summary
 //!                    index 1    storage id u32 → the sample, a sorted run of stored rows
+//!                    index 2    object id u32  → the data of a statistics object (CREATE STATISTICS)
 //! ```
 //!
 //! The planner evaluates conditions on the sample, so it can also estimate patterns and correlated columns
@@ -14,6 +15,10 @@
 //! added. An analysis ends with a scan that makes the region leaders build their columnar cache for the narrow columns,
 //! so that the first query finds it ready.
 
+mod analysis;
+pub mod distribution;
+pub mod multivariate;
+pub mod object;
 mod sample;
 
 use std::{
@@ -25,13 +30,14 @@ use std::{
 use arrow::array::ArrayRef;
 use bytes::Bytes;
 use catalog::{
-    ColumnDescriptor, LeasedCatalog, Table,
-    error::SqlResult,
+    CatalogSnapshot, ColumnDescriptor, LeasedCatalog, Table,
+    error::{SqlError, SqlResult},
     record,
     store::{
-        SAMPLES, SUMMARIES, statistics_key, {self},
+        OBJECT_STATISTICS, SAMPLES, SUMMARIES, statistics_key, {self},
     },
     types::{ColumnType, Datum, values},
+    user_types,
 };
 use futures::FutureExt;
 use kv::{Client, Clock, Instant, Job, JobKind, ScanOptions, SortedRun, SortedRunBuilder};
@@ -41,7 +47,15 @@ use pg::Value;
 use proto::keyspace::{SQL_KEYSPACE, index_range};
 use tokio::{runtime::Handle, sync::Notify};
 
-pub use self::sample::{ColumnSummary, Summary};
+pub use self::{
+    analysis::AnalyzeOptions,
+    sample::{ColumnSummary, Summary},
+};
+use self::{
+    analysis::{ObjectAnalysis, RowSample},
+    object::{CachedObject, ObjectRecord, ObjectStatistics, objects_of},
+    sample::Sampler,
+};
 use crate::{
     codec::{TableCodec, row::StoredValue},
     counters::{Counter, Counters},
@@ -97,17 +111,32 @@ pub struct TableStatistics {
     pub decoded: Mutex<HashMap<(u32, ColumnType), ArrayRef>>,
     /// The columns of the sample that the planner has decoded, by their ids and types.
     values: Mutex<HashMap<(u32, ColumnType), SampleColumn>>,
+    objects: Arc<[CachedObject]>,
 }
 
 /// The values of one column in the rows of a sample.
 pub type SampleColumn = Arc<[Value]>;
 
 impl TableStatistics {
-    fn new(summary: Summary, sample: SortedRun) -> Self {
+    fn new(summary: Summary, sample: SortedRun, objects: Arc<[CachedObject]>) -> Self {
         let (parts, drawn) = ((summary.rows / PART_ROWS).clamp(1, PARTS) as usize, sample.rows().count());
         let borders = sample.rows().step_by(drawn.div_ceil(parts).max(1)).skip(1);
         let borders = borders.map(|(key, _)| Bytes::copy_from_slice(key)).collect();
-        TableStatistics { summary, sample, drawn, borders, decoded: Mutex::default(), values: Mutex::default() }
+        TableStatistics {
+            summary,
+            sample,
+            drawn,
+            borders,
+            decoded: Mutex::default(),
+            values: Mutex::default(),
+            objects,
+        }
+    }
+
+    /// Returns the data of the table's statistics objects: about its own rows, or with `inherited` about those of its
+    /// descendants too. If there are any, this may replace the thread's current catalog of types.
+    pub fn objects(&self, table: &Table, catalog: &CatalogSnapshot, inherited: bool) -> Vec<Arc<ObjectStatistics>> {
+        self.objects.iter().filter_map(|object| object.get(table, catalog, inherited)).collect()
     }
 
     /// Returns a fingerprint of these statistics. When it changes, cached plans should be rebuilt.
@@ -138,6 +167,7 @@ impl TableStatistics {
             return Some(Self::new(
                 Summary { rows, automatic: true, ..Summary::default() },
                 SortedRunBuilder::default().sort().ok()?,
+                Arc::default(),
             ));
         };
         let mut summary = Summary { rows, ..before.summary.clone() };
@@ -149,7 +179,7 @@ impl TableStatistics {
         {
             column.distinct *= factor;
         }
-        Some(Self::new(summary, SortedRun::parse(before.sample.bytes().clone()).ok()?))
+        Some(Self::new(summary, SortedRun::parse(before.sample.bytes().clone()).ok()?, Arc::clone(&before.objects)))
     }
 }
 
@@ -166,7 +196,9 @@ struct CacheEntry {
 
 impl CacheEntry {
     fn bytes(&self) -> usize {
+        let objects = self.statistics.iter().flat_map(|known| known.objects.iter()).map(CachedObject::bytes);
         ENTRY_BYTES
+            + objects.sum::<usize>()
             + self.statistics.as_ref().filter(|known| known.drawn > 0).map_or(0, |known| known.sample.bytes().len())
     }
 }
@@ -198,10 +230,24 @@ pub async fn read(client: &Client, storage_id: u32) -> SqlResult<Option<TableSta
         .get_many(&[statistics_key(SUMMARIES, storage_id), statistics_key(SAMPLES, storage_id)])
         .await?;
     let [Some(summary), Some(sample)] = &values[..] else { return Ok(None) };
-    Ok(Some(TableStatistics::new(
-        record::record_of(summary)?,
-        SortedRun::parse(sample.clone()).map_err(store::corrupt)?,
-    )))
+    let summary: Summary = record::record_of(summary)?;
+    let objects = cached_objects(client, &summary.objects).await?;
+    Ok(Some(TableStatistics::new(summary, SortedRun::parse(sample.clone()).map_err(store::corrupt)?, objects)))
+}
+
+/// Returns the stored data of each of the statistics objects with these ids, if it has any.
+pub async fn read_objects(client: &Client, ids: &[u32]) -> SqlResult<Vec<Option<ObjectRecord>>> {
+    if ids.is_empty() {
+        return Ok(Vec::new());
+    }
+    let keys = Vec::from_iter(ids.iter().map(|id| statistics_key(OBJECT_STATISTICS, *id)));
+    let values = client.begin().await?.get_many(&keys).await?;
+    values.iter().map(|value| value.as_deref().map(record::record_of).transpose()).collect()
+}
+
+async fn cached_objects(client: &Client, ids: &[u32]) -> SqlResult<Arc<[CachedObject]>> {
+    let records = read_objects(client, ids).await?;
+    Ok(ids.iter().zip(records).filter_map(|(id, record)| Some(CachedObject::new(*id, record?))).collect())
 }
 
 /// Returns the row counts, sizes and column estimates of all analysed tables, by storage id.
@@ -265,8 +311,7 @@ impl Statistics {
     /// Returns the number of rows that this SQL node has inserted into the table, less those that it has deleted,
     /// modulo 2⁶⁴.
     fn net_rows(&self, table: &Table) -> u64 {
-        let oid = pg::oids::oid_of(table.id);
-        self.counters.get(Counter::Inserted, oid).wrapping_sub(self.counters.get(Counter::Deleted, oid))
+        self.counters.get(Counter::NetRows, table.origin())
     }
 
     /// Returns a table's statistics like [`Statistics::of_table`], but only from the cache. Returns `None` on a cache
@@ -325,46 +370,90 @@ impl Statistics {
         }
     }
 
-    /// Runs ANALYZE: reads all committed rows of a table, and stores its statistics. If `automatic` is true, the work
-    /// is listed among the node's background jobs.
-    pub async fn analyze(&self, table: &Table, automatic: bool) -> SqlResult<()> {
-        let start = |kind| automatic.then(|| self.client.jobs().start(kind, table.rows().start, 0));
+    /// Runs ANALYZE: reads all committed rows of a table, and stores its statistics. An automatic analysis is listed among
+    /// the node's background jobs. Returns warnings about statistics objects that could not be computed.
+    pub async fn analyze(&self, table: &Table, options: &AnalyzeOptions) -> SqlResult<Vec<SqlError>> {
+        let start = |kind| options.automatic.then(|| self.client.jobs().start(kind, table.rows().start, 0));
         let job = start(JobKind::Statistics);
-        let sampled = self.sample(table, job.as_ref()).await;
-        let narrow = if let Some(job) = job { job.end(sampled) } else { sampled }?;
+        let sampled = self.sample(table, options, job.as_ref()).await;
+        let (narrow, warnings) = if let Some(job) = job { job.end(sampled) } else { sampled }?;
+        let counter = if options.automatic { Counter::AutomaticAnalyses } else { Counter::Analyses };
+        self.counters.add(counter, pg::oids::oid_of(table.id), 1);
         if narrow.is_empty() {
-            return Ok(());
+            return Ok(warnings);
         }
         let job = start(JobKind::ColumnBlocks);
         let built = self.build_blocks(table, &narrow, job.as_ref()).await;
         if let Err(error) = if let Some(job) = job { job.end(built) } else { built } {
             tracing::debug!(table = table.name, %error, "column blocks were not built ahead");
         }
-        Ok(())
+        Ok(warnings)
     }
 
-    /// Samples a table and stores its statistics. Returns the columns for which to prebuild the columnar cache.
-    async fn sample(&self, table: &Table, job: Option<&Job>) -> SqlResult<Vec<usize>> {
-        self.counters.clear(Counter::Unanalysed, pg::oids::oid_of(table.id));
-        let (reader, mut sampler) = (self.client.begin().await?, sample::Sampler::default());
-        let options = ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() };
-        let mut scan = reader.scan(ScanOptions { on_demand: job.is_some(), ..options });
-        while let Some(page) = next_page(&mut scan, job, |page| page.row_count).await? {
-            page.rows.iter().for_each(|(key, value)| sampler.see(key, value));
-            yield_once().await;
+    /// Draws one sample from the rows of all `tables`.
+    async fn draw(&self, tables: &[Table], job: Option<&Job>) -> SqlResult<Sampler> {
+        let (reader, mut sampler) = (self.client.begin().await?, Sampler::default());
+        for table in tables {
+            let options = ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() };
+            let mut scan = reader.scan(ScanOptions { on_demand: job.is_some(), ..options });
+            while let Some(page) = next_page(&mut scan, job, |page| page.row_count).await? {
+                page.rows.iter().for_each(|(key, value)| sampler.see(key, value));
+                yield_once().await;
+            }
         }
+        Ok(sampler)
+    }
+
+    /// Computes the statistics objects of a table, from whose own rows `sampler` has drawn.
+    async fn analyze_objects(
+        &self,
+        table: &Table,
+        sampler: &Sampler,
+        options: &AnalyzeOptions,
+        job: Option<&Job>,
+    ) -> SqlResult<ObjectAnalysis> {
+        let family = Vec::from_iter(options.catalog.visible_descendants(table.id).into_iter().cloned());
+        let inherited = match family.len() > 1 {
+            true => RowSample::new(&self.draw(&family, job).await?, table, &family)?,
+            false => None,
+        };
+        ObjectAnalysis::new(table, options, [RowSample::new(sampler, table, std::slice::from_ref(table))?, inherited])
+    }
+
+    /// Samples a table and stores its statistics. Returns the columns for which to prebuild the columnar cache, and the
+    /// warnings.
+    async fn sample(
+        &self,
+        table: &Table,
+        options: &AnalyzeOptions,
+        job: Option<&Job>,
+    ) -> SqlResult<(Vec<usize>, Vec<SqlError>)> {
+        self.counters.clear(Counter::Unanalysed, pg::oids::oid_of(table.id));
+        let sampler = self.draw(std::slice::from_ref(table), job).await?;
+        let objects = Vec::from_iter(objects_of(&options.catalog, table.id).map(|object| object.id));
+        let ObjectAnalysis { records, warnings } = match objects.is_empty() {
+            true => ObjectAnalysis::default(),
+            false => self.analyze_objects(table, &sampler, options, job).await?,
+        };
         let (summary, sample) = sampler.finish(table)?;
-        let summary = Summary { analysed_us: self.clock.wall_us(), automatic: job.is_some(), ..summary };
+        let (analysed_us, target) = (self.clock.wall_us(), Some(options.target));
+        let summary = Summary { analysed_us, automatic: options.automatic, objects, target, ..summary };
         let narrow = narrow_columns(table, &summary);
         let txn = self.client.begin().await?;
         txn.put(statistics_key(SUMMARIES, table.storage_id), record::versioned(&summary))?;
         txn.put(statistics_key(SAMPLES, table.storage_id), sample.bytes().clone())?;
-        match store::commit(&txn).await {
-            // A write conflict is harmless: it means that another analysis has just stored its result.
-            Err(error) if !error.is_retryable() => return Err(error.into()),
-            _ => self.remember(table, Some(TableStatistics::new(summary, sample))),
+        for (id, data) in &records {
+            txn.put(statistics_key(OBJECT_STATISTICS, *id), record::versioned(data))?;
         }
-        Ok(narrow)
+        // A write conflict is harmless: it means that another analysis has just stored its result.
+        if let Err(error) = store::commit(&txn).await
+            && !error.is_retryable()
+        {
+            return Err(error.into());
+        }
+        let objects = cached_objects(&self.client, &summary.objects).await?;
+        self.remember(table, Some(TableStatistics::new(summary, sample, objects)));
+        Ok((narrow, warnings))
     }
 
     async fn build_blocks(&self, table: &Table, columns: &[usize], job: Option<&Job>) -> Result<(), kv::Error> {
@@ -385,21 +474,31 @@ impl Statistics {
             for table in Vec::from_iter(current.tables().cloned()) {
                 let changes = self.counters.get(Counter::Unanalysed, pg::oids::oid_of(table.id));
                 let changes = if missing.contains(&table.id) { changes.max(LEAST_CHANGES) } else { changes };
-                if let Err(error) = self.analyze_if_stale(&table, changes).await {
+                if let Err(error) = self.analyze_if_stale(&table, changes, &catalog).await {
                     tracing::debug!(table = table.name, %error, "a table was not analysed");
                 }
             }
         }
     }
 
-    async fn analyze_if_stale(self: &Arc<Self>, table: &Table, changes: u64) -> SqlResult<()> {
+    async fn analyze_if_stale(self: &Arc<Self>, table: &Table, changes: u64, catalog: &LeasedCatalog) -> SqlResult<()> {
         let Some(beyond) = changes.checked_sub(LEAST_CHANGES) else { return Ok(()) };
         let is_stale = self.of_table(table).await?.is_none_or(|known| beyond >= known.summary.rows / 10);
         if !is_stale {
             return Ok(());
         }
-        let (statistics, table) = (Arc::clone(self), Arc::clone(table));
-        let analysis = async move { statistics.analyze(&table, true).await };
+        let current = catalog.current();
+        let home = match objects_of(&current, table.id).next().is_some() {
+            // Statistics objects are compiled in the catalog of their database, and with its types.
+            true => current.databases().map(|database| catalog.of(database.id)).find(|own| own.has(table.id)),
+            false => None,
+        };
+        let home = home.unwrap_or(current);
+        let Some(table) = home.by_id(table.id).cloned() else { return Ok(()) };
+        let (statistics, database) = (Arc::clone(self), home.searched().database);
+        let options = AnalyzeOptions::automatic(home);
+        let analysis = async move { statistics.analyze(&table, &options).await.map(drop) };
+        let analysis = user_types::in_session(database, analysis);
         let Some(background) = &self.background else { return analysis.await };
         // Dropping the `result` handle cancels the analysis.
         let (analysis, result) = analysis.remote_handle();

@@ -12,6 +12,7 @@ use catalog::{TableDescriptor, error::SqlResult};
 use kv::{SortedRun, SortedRunBuilder};
 use prost::Message;
 
+use super::distribution::distinct;
 use crate::codec::{TableCodec, table::alone};
 
 /// Number of rows sampled to estimate distinct values: PostgreSQL's default.
@@ -41,6 +42,12 @@ pub struct Summary {
     /// Whether the analysis was automatic rather than requested by ANALYZE.
     #[prost(bool, tag = "5")]
     pub automatic: bool,
+    /// The ids of the table's statistics objects, under which their data is stored.
+    #[prost(uint32, repeated, tag = "6")]
+    pub objects: Vec<u32>,
+    /// The value of `default_statistics_target`. `None` in records of older FlareDB versions.
+    #[prost(uint32, optional, tag = "7")]
+    pub target: Option<u32>,
 }
 
 /// Estimates for one column.
@@ -85,6 +92,18 @@ impl Sampler {
         self.thin_out(DRAWN_ROWS, DRAWN_BYTES);
     }
 
+    /// Returns the number of rows that the sample is drawn from.
+    pub(super) fn rows_seen(&self) -> u64 {
+        self.summary.rows
+    }
+
+    /// Returns the keys and values of the sampled rows, ordered by key.
+    pub(super) fn rows(&self) -> Vec<(&[u8], &Bytes)> {
+        let mut rows = Vec::from_iter(self.drawn.iter().map(|(_, key, value)| (&key[..], value)));
+        rows.sort_unstable_by_key(|(key, _)| *key);
+        rows
+    }
+
     fn thin_out(&mut self, rows: usize, bytes: usize) {
         while (self.drawn.len() > rows || self.drawn_bytes > bytes)
             && let Some((hash, key, value)) = self.drawn.pop()
@@ -112,7 +131,7 @@ impl Sampler {
         let drawn = self.drawn.len() as f64;
         for (column, (counts, bytes)) in table.columns.iter().zip(seen).filter(|_| drawn > 0.0) {
             let values: usize = counts.values().sum();
-            let distinct = distinct(&counts, drawn / self.summary.rows as f64);
+            let distinct = distinct(counts.values().copied(), drawn / self.summary.rows as f64);
             let summary = ColumnSummary {
                 null_share: 1.0 - values as f64 / drawn,
                 distinct,
@@ -125,12 +144,4 @@ impl Sampler {
         self.drawn.iter().for_each(|(_, key, value)| rows.push(key, value));
         Ok((self.summary, rows.sort()?))
     }
-}
-
-/// Estimates the number of distinct values with Duj1 of Haas and Stokes, "Estimating the Number of Classes in a Finite
-/// Population" (1998). `share` is the sampled fraction of the table.
-fn distinct(counts: &HashMap<u64, usize>, share: f64) -> f64 {
-    let once = counts.values().filter(|count| **count == 1).count() as f64;
-    let values = counts.values().sum::<usize>().max(1) as f64;
-    (counts.len() as f64 / (1.0 - (1.0 - share) * once / values)).round()
 }

@@ -72,6 +72,8 @@ const PURE: &[&str] = &[
     "server/console/src/",
     "server/src/backup/format.rs",
     "sql/table/src/statistics/sample.rs",
+    "sql/table/src/statistics/distribution.rs",
+    "sql/table/src/statistics/multivariate.rs",
     "sql/catalog/src/access/",
     "sql/catalog/src/acl.rs",
     "sql/catalog/src/placement.rs",

@@ -9,19 +9,35 @@ use catalog::{
     annotation::{AnnotationKind, WHOLE},
     error::{Severity, SqlError, SqlResult, SqlState},
     table_locks::Mode,
+    types::FormatSettings,
 };
 use futures::future::BoxFuture;
 use pg::maintenance::{Maintenance, MaintenanceTarget, RelationName};
+use table::statistics::{AnalyzeOptions, distribution::DEFAULT_TARGET};
 
 use super::{UtilityStatement, shared};
 use crate::session::log_settings::LogClass;
 use crate::{
-    session::{Session, portal::RunningStatement},
+    session::{Session, portal::RunningStatement, settings::STATISTICS_TARGET},
     table_locks::TableLockRequest,
 };
 
 const PG_CATALOG: &str = "pg_catalog";
 const CLUSTER: &str = "CLUSTER";
+/// The system tables that all databases share.
+const SHARED_TABLES: [&str; 11] = [
+    "pg_auth_members",
+    "pg_authid",
+    "pg_database",
+    "pg_db_role_setting",
+    "pg_parameter_acl",
+    "pg_replication_origin",
+    "pg_shdepend",
+    "pg_shdescription",
+    "pg_shseclabel",
+    "pg_subscription",
+    "pg_tablespace",
+];
 
 pub(super) fn read(sql: &str, _: &str) -> SqlResult<Option<Arc<dyn UtilityStatement>>> {
     Maintenance::parse(sql).map(|statement| Some(shared(statement))).map_err(|error| SqlError::located(error, sql))
@@ -36,8 +52,11 @@ impl UtilityStatement for Maintenance {
             self.alone.map_or(Ok(()), |what| session.check_top_level(what))?;
             let catalog = session.snapshot();
             self.kept.iter().try_for_each(|kept| check(&catalog, kept))?;
-            for (table, is_named) in tables(self, &catalog) {
-                session.maintain(self, &table, is_named).await?;
+            for target in self.kept.iter().filter(|_| self.tag != CLUSTER) {
+                session.check_system_table(self, &target.table, &catalog);
+            }
+            for (table, is_named, columns) in tables(self, &catalog) {
+                session.maintain(self, &table, is_named, columns).await?;
                 if single {
                     session.commit().await?;
                 }
@@ -48,25 +67,47 @@ impl UtilityStatement for Maintenance {
 }
 
 /// Returns the tables that a VACUUM, ANALYZE or CLUSTER works on: the named ones with their partitions, or all if none
-/// is named. The flag is true for a table that the statement names itself.
-fn tables(statement: &Maintenance, catalog: &CatalogSnapshot) -> Vec<(Table, bool)> {
+/// is named. The flag is true for a table that the statement names itself. The list has the named columns.
+fn tables<'a>(statement: &'a Maintenance, catalog: &CatalogSnapshot) -> Vec<(Table, bool, &'a [String])> {
     if statement.kept.is_empty() {
         let is_meant = |table: &&Table| match statement.tag {
             "CHECKPOINT" => false,
             CLUSTER if table.annotation(AnnotationKind::Cluster, WHOLE).is_none() => false,
             _ => !catalog.is_other_temporary(table),
         };
-        return catalog.tables().filter(is_meant).map(|table| (Arc::clone(table), false)).collect();
+        return catalog.tables().filter(is_meant).map(|table| (Arc::clone(table), false, &[][..])).collect();
     }
-    let named = statement.kept.iter().filter_map(|kept| catalog.resolve(kept.table.0.as_deref(), &kept.table.1).ok());
-    let members = named.flat_map(|table| catalog.with_partitions(table.id).into_iter().enumerate());
-    members.map(|(at, member)| (Arc::clone(member), at == 0)).collect()
+    let mut all = Vec::new();
+    for MaintenanceTarget { table: (schema, name), columns } in &statement.kept {
+        let Ok(table) = catalog.resolve(schema.as_deref(), name) else { continue };
+        let members = catalog.with_partitions(table.id).into_iter().enumerate();
+        all.extend(members.map(|(at, member)| (Arc::clone(member), at == 0, &columns[..])));
+    }
+    all
 }
 
 impl Session {
+    /// Warns if `name` is a system table that the user may not maintain.
+    fn check_system_table(&mut self, statement: &Maintenance, name: &RelationName, catalog: &CatalogSnapshot) {
+        let is_shared = SHARED_TABLES.contains(&name.1.as_str());
+        let is_allowed = catalog.is_superuser()
+            || (!is_shared && catalog.check_owner(&Securable::database(&self.backend.database)).is_ok());
+        if !is_allowed && schema_of(catalog, name).as_deref() == Some(PG_CATALOG) {
+            let who = if is_shared { "superuser" } else { "superuser or database owner" };
+            let message = format!("skipping \"{}\" --- only {who} can {} it", name.1, statement.tag.to_lowercase());
+            self.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+        }
+    }
+
     /// Runs VACUUM, ANALYZE or CLUSTER on one table. Skips the table if the user may not maintain it, if it was
     /// dropped, or if it is locked and the statement says SKIP_LOCKED.
-    async fn maintain(&mut self, statement: &Maintenance, table: &Table, is_named: bool) -> SqlResult<()> {
+    async fn maintain(
+        &mut self,
+        statement: &Maintenance,
+        table: &Table,
+        is_named: bool,
+        columns: &[String],
+    ) -> SqlResult<()> {
         let (catalog, verb, name) = (self.snapshot(), statement.tag.to_lowercase(), &table.name);
         if let Err(error) = catalog.check_owner(&Securable::table(table)) {
             if statement.tag == CLUSTER {
@@ -91,7 +132,7 @@ impl Session {
                 (SqlState::LOCK_NOT_AVAILABLE, "lock not available")
             }
             Ok(()) if !exists => (SqlState::UNDEFINED_TABLE, "relation no longer exists"),
-            Ok(()) if statement.analyzes => return self.analyze_table(table.id).await,
+            Ok(()) if statement.analyzes => return self.analyze_table(table.id, columns).await,
             other => return other,
         };
         if is_named {
@@ -102,15 +143,24 @@ impl Session {
     }
 
     /// Samples a table and its inheritance children. The caller handles partitions separately.
-    async fn analyze_table(&mut self, id: u32) -> SqlResult<()> {
+    async fn analyze_table(&mut self, id: u32, columns: &[String]) -> SqlResult<()> {
         let locks = |catalog: &CatalogSnapshot| {
             Vec::from_iter(catalog.visible_descendants(id).iter().map(|member| (member.id, Mode::AccessShare)))
         };
         self.lock_for("ANALYZE", locks).await?;
         let (catalog, statistics) = (self.snapshot(), Arc::clone(self.gateway.statistics()));
+        let options = AnalyzeOptions {
+            catalog: Arc::clone(&catalog),
+            automatic: false,
+            columns: columns.to_vec(),
+            target: self.settings.show(STATISTICS_TARGET)?.parse().unwrap_or(DEFAULT_TARGET),
+            // Without a search path, an expression finds the names in its functions as an index does.
+            format: FormatSettings { user: pg::User::default(), search_path: None, ..self.timed_settings() },
+        };
         for table in catalog.visible_descendants(id) {
             if table.id == id || table.family.partition.is_none() {
-                self.guard().run(statistics.analyze(table, false)).await?;
+                let warnings = self.guard().run(statistics.analyze(table, &options)).await?;
+                self.notices.extend(warnings);
             }
         }
         Ok(())

@@ -4,6 +4,7 @@
 mod access;
 mod database;
 mod ddl;
+mod load;
 mod maintenance;
 mod materialized;
 mod reindex;
@@ -27,7 +28,7 @@ use super::{
     command::SchemaStatement,
     log_settings::{self, LogClass},
     portal::RunningStatement,
-    settings::{ROLE, Settings},
+    settings::{ROLE, SEED, Settings},
 };
 use crate::statement::{
     Command, SplitStatement, namespace_grant, parse::check_size, parse_one, split::skip_blank, split_points,
@@ -68,11 +69,12 @@ pub(super) enum ClassifiedStatement {
 type Reader = fn(&str, &str) -> SqlResult<Option<Arc<dyn UtilityStatement>>>;
 
 /// The parsers of utility statements, each with the first keywords that it handles.
-const READERS: [(&[&str], Reader); 4] = [
+const READERS: &[(&[&str], Reader)] = &[
     (&["PREPARE", "COMMIT", "ROLLBACK"], two_phase::read),
     (&["SET", "RESET"], read_set),
     (&["VACUUM", "ANALYZE", "ANALYSE", "CLUSTER", "CHECKPOINT"], maintenance::read),
     (&["REINDEX"], reindex::read),
+    (&["LOAD"], load::read),
 ];
 
 /// Reads SET and RESET by PostgreSQL's grammar. Errors are left to [`parse_one`], which also knows AS OF SYSTEM TIME.
@@ -169,7 +171,8 @@ impl UtilityStatement for AlterDomain {
 
 impl UtilityStatement for SetStatement {
     fn needs_thread(&self) -> bool {
-        false
+        // The state of `random()` belongs to the session's thread.
+        self.assignment.name.as_deref() == Some(SEED)
     }
     fn log_class(&self) -> LogClass {
         LogClass::All

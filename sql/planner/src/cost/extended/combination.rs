@@ -1,0 +1,182 @@
+//! The selectivity of several clauses together: by the most common combinations where a list covers them, then by
+//! functional dependencies, and otherwise as if they were independent (PostgreSQL manual, 75.2).
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use pg::tree::Expr;
+use table::statistics::multivariate::Combination;
+
+use super::{ExtendedEstimate, Member, clause::Clause};
+
+/// The selectivity of a range whose estimated bounds leave nothing between them.
+const EMPTY_RANGE: f64 = 1e-10;
+
+/// Estimates clauses over the keys of one table.
+pub(super) struct Model<'a> {
+    pub table: &'a ExtendedEstimate,
+    /// Estimates conditions that test no key.
+    pub by_sample: &'a dyn Fn(&[&Expr]) -> f64,
+}
+
+/// A functional dependency between keys of the table.
+struct KeyDependency {
+    determinant: Vec<usize>,
+    dependent: usize,
+    degree: f64,
+}
+
+/// Returns the probability that one of two independent events occurs.
+fn either(first: f64, second: f64) -> f64 {
+    first + second - first * second
+}
+
+impl Member {
+    fn covers(&self, clause: &Clause) -> bool {
+        clause.is_decidable() && clause.keys().iter().all(|key| self.keys.contains(key))
+    }
+
+    fn matches(&self, clause: &Clause, combination: &Combination) -> bool {
+        clause.holds(&|key| {
+            let at = self.position(key).unwrap_or(usize::MAX);
+            self.statistics.value(at, combination.values.get(at).copied().unwrap_or(u32::MAX))
+        })
+    }
+
+    /// Returns the share of the rows that pass a test, which the common combinations decide by `passes`. For the other
+    /// rows, it trusts `independent`, the estimate that treats the keys as independent.
+    fn corrected(&self, independent: f64, passes: impl Fn(&Combination) -> bool) -> f64 {
+        let (mut listed, mut frequency, mut base_frequency) = (0.0, 0.0, 0.0);
+        for combination in &self.statistics.data.common {
+            listed += combination.frequency;
+            if passes(combination) {
+                frequency += combination.frequency;
+                base_frequency += combination.base_frequency;
+            }
+        }
+        let unlisted = f64::min(independent - base_frequency, 1.0 - listed).max(0.0);
+        f64::min(frequency + unlisted, 1.0)
+    }
+}
+
+impl<'a> Model<'a> {
+    /// Returns the share of the rows that satisfy all clauses. Without `combines`, keys count as independent.
+    pub fn all(&self, clauses: &[&Clause], combines: bool) -> f64 {
+        let (mut rest, mut share) = (clauses.to_vec(), 1.0);
+        if combines && clauses.len() > 1 {
+            while let Some((member, covered)) = self.take_covered(&mut rest) {
+                let passes = |own: &Combination| covered.iter().all(|clause| member.matches(clause, own));
+                share *= member.corrected(self.all(&covered, false), passes);
+            }
+            share *= self.take_dependent(&mut rest);
+        }
+        // For each key with inequalities: the shares that its tightest lower and upper bounds let pass.
+        let mut ranges = BTreeMap::<usize, [Option<f64>; 2]>::new();
+        for clause in rest {
+            let own = self.one(clause, combines);
+            match clause {
+                Clause::Compare(key, test)
+                    if test.values.len() == 1 && test.strategy.is_lower_bound() != test.strategy.is_upper_bound() =>
+                {
+                    let side = &mut ranges.entry(*key).or_default()[usize::from(test.strategy.is_upper_bound())];
+                    *side = Some(side.map_or(own, |known| known.min(own)));
+                }
+                _ => share *= own,
+            }
+        }
+        let range = |(key, sides): (usize, [Option<f64>; 2])| match sides {
+            [Some(lower), Some(upper)] => (lower + upper - 1.0 + self.null_share(key)).max(EMPTY_RANGE),
+            [lower, upper] => lower.or(upper).unwrap_or(1.0),
+        };
+        share * ranges.into_iter().map(range).product::<f64>()
+    }
+
+    fn null_share(&self, key: usize) -> f64 {
+        self.table.key_model(key).map_or(0.0, |own| own.distribution.null_share)
+    }
+
+    fn one(&self, clause: &Clause, combines: bool) -> f64 {
+        let model = |key: &usize| self.table.key_model(*key);
+        match clause {
+            Clause::Compare(key, test) => model(key).map_or(1.0, |own| own.selectivity(test)),
+            Clause::EqualsUnknown(key, count) => model(key).map_or(1.0, |own| (count * own.unknown_value()).min(1.0)),
+            Clause::IsNull(key, true) => self.null_share(*key),
+            Clause::IsNull(key, false) => 1.0 - self.null_share(*key),
+            Clause::And(parts) => self.all(&Vec::from_iter(parts), combines),
+            Clause::Or(arms) => self.any(Vec::from_iter(arms), combines),
+            Clause::Other(condition) => (self.by_sample)(&[*condition]),
+        }
+    }
+
+    /// Returns the share of the rows that satisfy any of the `arms`.
+    fn any(&self, mut arms: Vec<&Clause>, combines: bool) -> f64 {
+        let mut share = 0.0;
+        while combines && let Some((member, covered)) = self.take_covered(&mut arms) {
+            // Each arm adds its own rows, less those that it shares with the earlier arms.
+            let (mut independent, mut union) = (0.0, 0.0_f64);
+            for (at, arm) in covered.iter().enumerate() {
+                let simple = self.one(arm, false);
+                let passes = |own: &Combination| member.matches(arm, own);
+                let own = if arm.keys().len() > 1 { member.corrected(simple, passes) } else { simple };
+                let is_shared =
+                    |own: &Combination| passes(own) && covered[..at].iter().any(|earlier| member.matches(earlier, own));
+                union = (union + own - member.corrected(independent * simple, is_shared)).clamp(0.0, 1.0);
+                independent = either(independent, simple);
+            }
+            share = either(share, union);
+        }
+        arms.into_iter().fold(share, |share, arm| either(share, self.one(arm, combines)))
+    }
+
+    /// Finds the list of common combinations that covers the most keys of `clauses`, at least two. Removes and returns
+    /// the clauses that it covers.
+    fn take_covered<'c, 'e>(&self, clauses: &mut Vec<&'c Clause<'e>>) -> Option<(&'a Member, Vec<&'c Clause<'e>>)> {
+        let covered_keys = |member: &Member| {
+            BTreeSet::from_iter(clauses.iter().filter(|own| member.covers(own)).flat_map(|own| own.keys())).len()
+        };
+        let lists = self.table.members.iter().filter(|member| !member.statistics.data.common.is_empty());
+        let candidates = lists.map(|member| (covered_keys(member), member)).filter(|(count, _)| *count > 1);
+        let (_, best) = candidates.min_by_key(|(count, member)| (Reverse(*count), member.keys.len()))?;
+        Some((best, clauses.extract_if(.., |clause| best.covers(clause)).collect()))
+    }
+
+    /// Returns the dependencies among `keys`, the strongest first. No key is determined twice, or in a circle.
+    fn dependencies(&self, mut keys: BTreeSet<usize>) -> Vec<KeyDependency> {
+        let mut chosen = Vec::new();
+        loop {
+            let all = self.table.members.iter().flat_map(|member| {
+                member.statistics.data.dependencies.iter().filter_map(move |own| {
+                    let (dependent, degree) = (*member.keys.get(own.dependent as usize)?, own.degree);
+                    Some(KeyDependency { determinant: member.table_keys(&own.determinant), dependent, degree })
+                })
+            });
+            let strongest = all
+                .filter(|own| own.determinant.iter().chain([&own.dependent]).all(|key| keys.contains(key)))
+                .max_by(|a, b| a.determinant.len().cmp(&b.determinant.len()).then(a.degree.total_cmp(&b.degree)));
+            let Some(strongest) = strongest else { return chosen };
+            keys.remove(&strongest.dependent);
+            chosen.push(strongest);
+        }
+    }
+
+    /// Removes the equalities that functional dependencies connect from `clauses`, and returns their selectivity.
+    fn take_dependent(&self, clauses: &mut Vec<&Clause>) -> f64 {
+        let dependencies = self.dependencies(clauses.iter().filter_map(|clause| clause.equated_key()).collect());
+        let mut shares = BTreeMap::new();
+        for key in dependencies.iter().flat_map(|own| own.determinant.iter().chain([&own.dependent])) {
+            shares.entry(*key).or_insert_with(|| {
+                let own = Vec::from_iter(clauses.extract_if(.., |clause| clause.equated_key() == Some(*key)));
+                self.all(&own, false)
+            });
+        }
+        // Replace the share of each dependent key by its share among the rows that pass the tests of its determinant.
+        for KeyDependency { determinant, dependent, degree } in dependencies.iter().rev() {
+            let (given, own) = (determinant.iter().map(|key| shares[key]).product::<f64>(), shares[dependent]);
+            let if_determined = if given <= own { 1.0 } else { own / given };
+            shares.insert(*dependent, degree * if_determined + (1.0 - degree) * own);
+        }
+        shares.values().product()
+    }
+}

@@ -1,0 +1,204 @@
+//! Estimates from the objects of CREATE STATISTICS (PostgreSQL manual, 14.2.2 and 75.2).
+//!
+//! ```text
+//!   conditions ─► clause ─► combination ─► single_key     selectivity
+//!   group keys ─► ExtendedEstimate::group_factors          number of groups
+//! ```
+//!
+//! The columns and expressions of a table's objects are its *keys*.
+
+mod clause;
+mod combination;
+mod single_key;
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use pg::{operators::is_same, tree::Expr};
+use table::statistics::object::ObjectStatistics;
+
+use self::{clause::Clause, combination::Model, single_key::KeyModel};
+
+/// One statistics object of a scanned table.
+#[derive(Debug)]
+struct Member {
+    statistics: Arc<ObjectStatistics>,
+    /// The position of each of the object's keys among the keys of the table.
+    keys: Vec<usize>,
+}
+
+impl Member {
+    /// Returns the position within the object of the table's key `key`.
+    fn position(&self, key: usize) -> Option<usize> {
+        self.keys.iter().position(|own| *own == key)
+    }
+
+    /// Converts positions within the object to the table's keys.
+    fn table_keys(&self, positions: &[u32]) -> Vec<usize> {
+        positions.iter().filter_map(|at| self.keys.get(*at as usize).copied()).collect()
+    }
+}
+
+/// The statistics objects of one scanned table.
+#[derive(Debug, Default)]
+pub(crate) struct ExtendedEstimate {
+    /// The keys of all objects without repeats, as expressions over the scan's registers (value slots).
+    keys: Vec<Expr>,
+    members: Vec<Member>,
+}
+
+/// One column or expression of a table in GROUP BY.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct GroupKey {
+    /// Its position among the keys of the table's statistics objects, if it is one.
+    pub key: Option<usize>,
+    /// Its number of distinct values.
+    pub distinct: f64,
+}
+
+impl ExtendedEstimate {
+    /// Returns `None` if there are no objects. `over_registers` rewrites a stored key to read the scan's registers.
+    pub fn new(objects: Vec<Arc<ObjectStatistics>>, over_registers: &dyn Fn(&Expr) -> Expr) -> Option<Self> {
+        let mut all = ExtendedEstimate::default();
+        for statistics in objects {
+            let mut keys = Vec::new();
+            for key in statistics.keys.iter().map(over_registers) {
+                keys.push(all.key_of(&key).unwrap_or(all.keys.len()));
+                if keys.last() == Some(&all.keys.len()) {
+                    all.keys.push(key);
+                }
+            }
+            all.members.push(Member { statistics, keys });
+        }
+        (!all.members.is_empty()).then_some(all)
+    }
+
+    /// Returns the position of the key that `expr` computes.
+    pub(super) fn key_of(&self, expr: &Expr) -> Option<usize> {
+        self.keys.iter().position(|key| is_same(key, expr))
+    }
+
+    /// Returns the distribution of a key, from the first object that has it.
+    fn key_model(&self, key: usize) -> Option<KeyModel<'_>> {
+        self.members.iter().find_map(|member| {
+            let (at, statistics) = (member.position(key)?, &member.statistics);
+            Some(KeyModel { distribution: statistics.data.keys.get(at)?, values: statistics.values.get(at)? })
+        })
+    }
+
+    /// Returns the fraction of rows that satisfy all conditions. `by_sample` estimates those that test no key.
+    pub(super) fn selectivity(
+        &self,
+        conditions: &[&Expr],
+        reads_row: &dyn Fn(&Expr) -> bool,
+        by_sample: &dyn Fn(&[&Expr]) -> f64,
+    ) -> f64 {
+        let (mut clauses, mut others) = (Vec::new(), Vec::new());
+        for condition in conditions.iter().copied() {
+            match Clause::of(condition, &self.keys, reads_row) {
+                clause if clause.keys().is_empty() => others.push(condition),
+                clause => clauses.push(clause),
+            }
+        }
+        // The objects know nothing about how one key is related to other columns, but the table's sample does.
+        if BTreeSet::from_iter(clauses.iter().flat_map(Clause::keys)).len() < 2 && !others.is_empty() {
+            return by_sample(conditions);
+        }
+        Model { table: self, by_sample }.all(&Vec::from_iter(&clauses), true) * by_sample(&others)
+    }
+
+    /// Returns `expr` as a group key if it is a key of an object.
+    pub(super) fn group_key(&self, expr: &Expr) -> Option<GroupKey> {
+        let key = self.key_of(expr)?;
+        let distinct = self.key_model(key)?.distribution.distinct;
+        (distinct > 0.0).then_some(GroupKey { key: Some(key), distinct })
+    }
+
+    /// Returns numbers of distinct values that count as independent: one for each set of `keys` that an object has
+    /// counted together, and one for each other key.
+    pub(super) fn group_factors(&self, mut keys: Vec<GroupKey>) -> Vec<f64> {
+        let is_expression = |key: &&usize| pg::eval::as_column(&self.keys[**key]).is_none();
+        let mut factors = Vec::new();
+        loop {
+            let is_grouped = |key: &usize| keys.iter().any(|own| own.key == Some(*key));
+            let counts = self.members.iter().flat_map(|member| {
+                member.statistics.data.distinct.iter().map(move |own| (member.table_keys(&own.keys), own.count))
+            });
+            // Of equally good counts, that of the oldest object is taken.
+            let best = counts.filter(|(counted, _)| !counted.is_empty() && counted.iter().all(is_grouped)).min_by_key(
+                |(counted, _)| std::cmp::Reverse((counted.iter().filter(is_expression).count(), counted.len())),
+            );
+            let Some((counted, count)) = best else { break };
+            keys.retain(|own| own.key.is_none_or(|key| !counted.contains(&key)));
+            factors.push(count);
+        }
+        factors.extend(keys.iter().map(|own| own.distinct));
+        factors
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pg::{Value, eval::ColumnId, oid, operators::Strategy};
+    use table::statistics::{
+        distribution::RankedValues,
+        multivariate::{Kinds, MultivariateStatistics},
+    };
+
+    use super::{clause::Comparison, *};
+
+    const ROWS: i32 = 5000;
+
+    /// Returns the estimates for a table whose columns are the row number modulo 100, 50 and 7.
+    fn table(kinds: Kinds) -> ExtendedEstimate {
+        let divisors = [100, 50, 7];
+        let keys = |divisor: i32| Vec::from_iter((0..ROWS).map(|row| Some((row % divisor).to_be_bytes().to_vec())));
+        let sample = divisors.map(|divisor| RankedValues::new(&keys(divisor)));
+        let statistics = ObjectStatistics {
+            keys: (0..3).map(|at| pg::eval::column(ColumnId(at), oid::INT4, -1)).collect(),
+            values: divisors.iter().map(|divisor| (0..*divisor).map(Value::Int4).collect()).collect(),
+            data: MultivariateStatistics::new(&sample, ROWS as u64, kinds, 1000),
+        };
+        ExtendedEstimate::new(vec![Arc::new(statistics)], &Expr::clone).unwrap()
+    }
+
+    fn rows(kinds: Kinds, clauses: &[Clause]) -> f64 {
+        let share = Model { table: &table(kinds), by_sample: &|_| 1.0 }.all(&Vec::from_iter(clauses), true);
+        (share * f64::from(ROWS)).round()
+    }
+
+    fn test(key: usize, strategy: Strategy, values: &[Value]) -> Clause<'_> {
+        Clause::Compare(key, Comparison { class: oid::INT8, strategy, values: values.iter().collect(), any: true })
+    }
+
+    const NONE: Kinds = Kinds { distinct: false, dependencies: false, common: false };
+
+    #[test]
+    fn a_dependency_makes_an_equality_redundant() {
+        let one = [Value::Int4(1)];
+        let both = [test(0, Strategy::Equal, &one), test(1, Strategy::Equal, &one)];
+        assert_eq!((rows(NONE, &both), rows(Kinds { dependencies: true, ..NONE }, &both)), (1.0, 50.0));
+        let unknown = [Clause::EqualsUnknown(0, 1.0), Clause::EqualsUnknown(1, 1.0)];
+        assert_eq!(rows(Kinds { dependencies: true, ..NONE }, &unknown), 50.0);
+    }
+
+    #[test]
+    fn common_combinations_answer_ranges_and_alternatives() {
+        let (common, five, six) = (Kinds { common: true, ..NONE }, [Value::Int4(5)], [Value::Int4(6)]);
+        assert_eq!(rows(common, &[test(0, Strategy::Less, &five), test(1, Strategy::Less, &five)]), 250.0);
+        assert_eq!(rows(common, &[test(0, Strategy::Equal, &five), test(1, Strategy::Equal, &six)]), 0.0);
+        let either = Clause::Or(vec![test(0, Strategy::Equal, &five), test(1, Strategy::Equal, &five)]);
+        assert_eq!(rows(common, &[either]), 100.0);
+    }
+
+    #[test]
+    fn two_bounds_are_one_range() {
+        let (low, high) = ([Value::Int4(10)], [Value::Int4(20)]);
+        assert_eq!(rows(NONE, &[test(0, Strategy::GreaterOrEqual, &low), test(0, Strategy::Less, &high)]), 500.0);
+    }
+
+    #[test]
+    fn counted_keys_are_one_factor() {
+        let keys = [(Some(0), 100.0), (None, 3.0), (Some(1), 50.0)].map(|(key, distinct)| GroupKey { key, distinct });
+        assert_eq!(table(Kinds { distinct: true, ..NONE }).group_factors(keys.to_vec()), [100.0, 3.0]);
+    }
+}

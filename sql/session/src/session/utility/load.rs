@@ -1,0 +1,47 @@
+//! LOAD. PL/pgSQL and the extensions are part of FlareDB, so loading their libraries only reserves the names of their
+//! settings. Any other library fails with 0A000.
+
+use std::sync::Arc;
+
+use catalog::{
+    access::denied,
+    error::{Severity, SqlError, SqlResult, SqlState},
+};
+use futures::future::BoxFuture;
+
+use super::{UtilityStatement, shared};
+use crate::session::{Session, log_settings::LogClass, portal::RunningStatement};
+
+/// A LOAD statement, with the name of the library's file.
+#[derive(Debug)]
+struct Load(String);
+
+pub(super) fn read(sql: &str, _: &str) -> SqlResult<Option<Arc<dyn UtilityStatement>>> {
+    let parsed = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?;
+    Ok(if let [one] = &parsed[..] { pg::settings::loaded_file(one).map(|file| shared(Load(file))) } else { None })
+}
+
+impl UtilityStatement for Load {
+    fn log_class(&self) -> LogClass {
+        LogClass::All
+    }
+    fn run<'a>(&'a self, session: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            if !session.snapshot().is_superuser() {
+                return Err(denied(format!("access to library \"{}\" is not allowed", self.0)));
+            }
+            match self.0.strip_prefix("$libdir/").unwrap_or(&self.0) {
+                "plpgsql" => {
+                    for name in session.settings.reserve_plpgsql() {
+                        let message = format!("invalid configuration parameter name \"{name}\", removing it");
+                        let warning = SqlError::notice(Severity::Warning, SqlState::INVALID_NAME, message);
+                        session.notices.push(warning.with_detail("\"plpgsql\" is now a reserved prefix."));
+                    }
+                }
+                library if pg::extensions::named(library).is_some() => {}
+                library => return Err(SqlError::unsupported(format!("LOAD of the library \"{library}\""))),
+            }
+            Ok(RunningStatement::done("LOAD"))
+        })
+    }
+}

@@ -1,0 +1,221 @@
+//! The objects of CREATE STATISTICS: their compiled keys, and their data as ANALYZE stores it.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, Object, ReferencedRoutines, TableDescriptor, analyzer_catalog,
+    annotation::AnnotationKind,
+    error::SqlResult,
+    name::quoted,
+    types::{Datum, values},
+};
+use parking_lot::Mutex;
+use pg::{ObjectKind, Value, collation::Collator, tree::Expr};
+use prost::Message;
+
+use super::{
+    distribution::{Distribution, RankedValues},
+    multivariate::{Kinds, MultivariateStatistics},
+};
+use crate::expression::{Evaluator, Expression};
+
+/// Returns the statistics objects of the table with this id, oldest first.
+pub fn objects_of(catalog: &CatalogSnapshot, table: u32) -> impl Iterator<Item = &Object> {
+    catalog.users_of(table).filter(move |object| object.kind == ObjectKind::Statistics && object.goes_with(table))
+}
+
+/// Returns the statistics target that ALTER COLUMN has set, if any.
+pub fn column_target(table: &TableDescriptor, column: &ColumnDescriptor) -> Option<u32> {
+    table.annotation(AnnotationKind::Statistics, column.id)?.parse().ok()
+}
+
+/// Ranks values of the type `of`. All values of a type without an order get the same rank.
+pub fn ranked(values: &[Value], of: u32, collator: Option<Collator>) -> SqlResult<RankedValues> {
+    let is_ordered = pg::keys::is_ordered(of);
+    let key = |value: &Value| match (value, collator) {
+        (Value::Null, _) => Ok(None),
+        _ if !is_ordered => Ok(Some(Vec::new())),
+        (Value::Text(text), Some(collator)) => Ok(Some(collator.key(text))),
+        _ => pg::eval::stored_sort_key(of, value).map(Some),
+    };
+    Ok(RankedValues::new(&values.iter().map(key).collect::<pg::Result<Vec<_>>>()?))
+}
+
+/// Removes from a distribution what cannot be known of a type without an order.
+pub fn without_order(distribution: &Distribution) -> Distribution {
+    Distribution { null_share: distribution.null_share, width: distribution.width, ..Distribution::default() }
+}
+
+/// Returns the average size in bytes of the values of the type `of`, with their length headers.
+pub fn average_width(values: &[Value], of: u32) -> u32 {
+    const HEADER_BYTES: usize = 4;
+    if let Some(fixed) = pg::types::row(of).and_then(|row| u32::try_from(row.len).ok()) {
+        return fixed;
+    }
+    let sizes = values.iter().filter(|value| !value.is_null()).filter_map(|value| pg::io::send(of, value).ok());
+    let (count, bytes) =
+        sizes.fold((0, 0), |(count, bytes), sent| (count + 1_usize, bytes + sent.len() + HEADER_BYTES));
+    (bytes / count.max(1)) as u32
+}
+
+/// The stored data of a statistics object.
+#[derive(Clone, PartialEq, Message)]
+pub struct ObjectRecord {
+    /// The type and the modifier of each column that the keys read. The data is void once they change.
+    #[prost(sint64, repeated, tag = "1")]
+    pub(super) types: Vec<i64>,
+    /// The data about the table's own rows.
+    #[prost(message, optional, tag = "2")]
+    pub(super) own: Option<MultivariateStatistics>,
+    /// The data about the rows of the table and of all its partitions or children.
+    #[prost(message, optional, tag = "3")]
+    pub(super) inherited: Option<MultivariateStatistics>,
+}
+
+/// The compiled definition of a statistics object.
+#[derive(Debug)]
+pub struct Definition {
+    /// The columns and then the expressions.
+    pub keys: Vec<Expression>,
+    /// The positions in the table of the keys that are columns.
+    pub columns: Vec<usize>,
+    kinds: Kinds,
+    target: Option<u32>,
+    types: Vec<i64>,
+}
+
+/// The data of a statistics object, with its values decoded.
+#[derive(Debug)]
+pub struct ObjectStatistics {
+    /// The keys, which read the table's columns by their positions.
+    pub keys: Vec<Expr>,
+    /// For each key, the values that `data` names by their positions.
+    pub values: Vec<Vec<Value>>,
+    /// The distributions, counts, dependencies and combinations.
+    pub data: MultivariateStatistics,
+}
+
+impl Definition {
+    /// Compiles the keys of a statistics object on `table`. This replaces the thread's current catalog of types.
+    pub fn compile(object: &Object, table: &TableDescriptor, catalog: &CatalogSnapshot) -> SqlResult<Self> {
+        let said = analyzer_catalog::about(object.id, catalog)?.statistics_definition(object.id, &[])?;
+        let mut table = table.clone();
+        table.family.callable = ReferencedRoutines::of_object(object, catalog);
+        let texts = said.columns.iter().map(|name| quoted(name)).chain(said.expressions.iter().cloned());
+        let keys = texts.map(|text| Expression::computed(&text, &table)).collect::<SqlResult<Vec<_>>>()?;
+        let columns = said.columns.iter().map(|name| table.place_of(name)).collect::<SqlResult<Vec<_>>>()?;
+        let read = keys.iter().flat_map(|key| key.columns()).map(|at| table.columns[at].column_type);
+        let types = read.flat_map(|of| [i64::from(of.pg_type.oid()), i64::from(of.type_mod)]).collect();
+        let has = |kind: u8| said.kinds.contains(&kind);
+        let kinds = Kinds { distinct: has(b'd'), dependencies: has(b'f'), common: has(b'm') };
+        let of_columns = columns.iter().filter_map(|at| column_target(&table, &table.columns[*at])).max();
+        let target = said.target.and_then(|target| u32::try_from(target).ok()).or(of_columns);
+        Ok(Definition { keys, columns, kinds, target, types })
+    }
+
+    /// Returns the statistics target: the object's own, or else the highest of its columns, or else `default`.
+    pub(super) fn target(&self, default: u32) -> u32 {
+        self.target.unwrap_or(default)
+    }
+
+    /// Returns a record without data.
+    pub(super) fn empty_record(&self) -> ObjectRecord {
+        ObjectRecord { types: self.types.clone(), own: None, inherited: None }
+    }
+
+    /// Analyses the rows `sample` of a table with `rows` rows. Fails if an expression does.
+    pub(super) fn analyze(
+        &self,
+        sample: &[Vec<Datum>],
+        rows: u64,
+        target: u32,
+        evaluator: &dyn Evaluator,
+    ) -> SqlResult<MultivariateStatistics> {
+        let (mut all_values, mut all_ranks) = (Vec::new(), Vec::new());
+        for key in &self.keys {
+            let computed = sample.iter().map(|row| values::value(&key.eval(row, evaluator)?, key.gives()));
+            let computed = computed.collect::<SqlResult<Vec<_>>>()?;
+            all_ranks.push(ranked(&computed, key.gives().pg_type.oid(), key.collator())?);
+            all_values.push(computed);
+        }
+        let mut data = MultivariateStatistics::new(&all_ranks, rows, self.kinds, target);
+        for (at, key) in self.keys.iter().enumerate() {
+            let of = key.gives().pg_type.oid();
+            if !pg::keys::is_ordered(of) {
+                data.keys[at] = without_order(&data.keys[at]);
+            }
+            let listed = data.renumber(at).into_iter().map(|rank| all_ranks[at].first_rows[rank as usize]);
+            data.keys[at].values =
+                listed.map(|row| pg::io::send(of, &all_values[at][row])).collect::<pg::Result<_>>()?;
+            data.keys[at].width = average_width(&all_values[at], of);
+        }
+        Ok(data)
+    }
+
+    /// Decodes the data about the table's own rows, or with `inherited` about those of its descendants too. Returns
+    /// `None` if there is none, or if it no longer fits the types of the keys.
+    pub fn decode(&self, record: &ObjectRecord, inherited: bool) -> Option<ObjectStatistics> {
+        let data = if inherited { record.inherited.as_ref() } else { record.own.as_ref() }?;
+        if record.types != self.types || data.keys.len() != self.keys.len() {
+            return None;
+        }
+        let decoded = |(key, distribution): (&Expression, &Distribution)| {
+            let all = distribution.values.iter().map(|bytes| values::opaque_value(bytes, key.gives().pg_type).ok());
+            all.collect::<Option<Vec<Value>>>()
+        };
+        Some(ObjectStatistics {
+            values: self.keys.iter().zip(&data.keys).map(decoded).collect::<Option<_>>()?,
+            keys: self.keys.iter().map(|key| key.folded(pg::fold::expression)).collect(),
+            data: data.clone(),
+        })
+    }
+}
+
+impl ObjectStatistics {
+    /// Returns the value of a key that the data names by `number`.
+    pub fn value(&self, key: usize, number: u32) -> &Value {
+        static NULL: Value = Value::Null;
+        self.values.get(key).and_then(|values| values.get(number as usize)).unwrap_or(&NULL)
+    }
+}
+
+/// The versions of a table and its statistics object, and the data decoded for them: without and with descendants.
+type DecodedData = ((u64, u64), [Option<Arc<ObjectStatistics>>; 2]);
+
+/// The data of a statistics object in a gateway's cache. It is decoded when a plan first needs it.
+#[derive(Debug)]
+pub(super) struct CachedObject {
+    id: u32,
+    record: ObjectRecord,
+    decoded: Mutex<Option<DecodedData>>,
+}
+
+impl CachedObject {
+    pub fn new(id: u32, record: ObjectRecord) -> Self {
+        CachedObject { id, record, decoded: Mutex::default() }
+    }
+
+    /// Returns the approximate memory use in bytes, with the decoded form.
+    pub fn bytes(&self) -> usize {
+        const COPIES: usize = 8;
+        COPIES * self.record.encoded_len()
+    }
+
+    /// Returns the decoded data; `None` if the object was dropped, or has no such data.
+    pub fn get(
+        &self,
+        table: &TableDescriptor,
+        catalog: &CatalogSnapshot,
+        inherited: bool,
+    ) -> Option<Arc<ObjectStatistics>> {
+        let object = catalog.object(self.id)?;
+        let versions = (table.version, object.version);
+        if let Some((_, known)) = self.decoded.lock().as_ref().filter(|(known, _)| *known == versions) {
+            return known[usize::from(inherited)].clone();
+        }
+        let definition = Definition::compile(object, table, catalog).ok();
+        let both = [false, true].map(|inherited| definition.as_ref()?.decode(&self.record, inherited).map(Arc::new));
+        *self.decoded.lock() = Some((versions, both.clone()));
+        both[usize::from(inherited)].clone()
+    }
+}
