@@ -39,6 +39,14 @@ CREATE TABLE visit (id serial, day date NOT NULL, n int, "order" jsonb DEFAULT '
 CREATE INDEX visit_n ON visit (n);
 CREATE TABLE visit_2024 PARTITION OF visit FOR VALUES FROM ('2024-01-01') TO ('2025-01-01');
 CREATE TABLE visit_other PARTITION OF visit DEFAULT;
+CREATE FUNCTION shop.by_value(n int, seed int8) RETURNS int8 LANGUAGE sql IMMUTABLE AS 'SELECT n::int8';
+CREATE OPERATOR CLASS shop.value_ops FOR TYPE int USING hash AS OPERATOR 1 shop.===, FUNCTION 2 shop.by_value(int, int8);
+ALTER OPERATOR FAMILY shop.value_ops USING hash ADD OPERATOR 1 = (int, int8);
+COMMENT ON OPERATOR CLASS shop.value_ops USING hash IS 'for lots';
+CREATE TABLE shop.lot (n int) PARTITION BY HASH (n shop.value_ops);
+CREATE TABLE shop.lot_even PARTITION OF shop.lot FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+CREATE TABLE shop.lot_odd PARTITION OF shop.lot FOR VALUES WITH (MODULUS 2, REMAINDER 1);
+INSERT INTO shop.lot VALUES (1), (2), (3);
 CREATE TABLE a_history (was author, editions book[]);
 CREATE TABLE shop.shelves OF shop.place (shelf PRIMARY KEY, "at" DEFAULT 'top');
 CREATE TABLE base (a int);
