@@ -153,8 +153,8 @@ async fn authenticate(server: &Server, peer: &Peer, credentials: Credentials) ->
     }
     let gateway = gateway(server)?;
     let proof = gateway.proof(&applicant(&user, &database, peer)).await?;
-    if let RequiredCredential::Password(verifier) = &proof {
-        check_password(server, peer, &user, (password, verifier.clone())).await?;
+    if proof != RequiredCredential::None {
+        check_password(server, peer, &user, (password, proof.clone())).await?;
     }
     // Opening a session checks LOGIN, CONNECT and the connection limits.
     sql::run(
@@ -173,11 +173,17 @@ async fn check_password(
     server: &Server,
     peer: &Peer,
     user: &str,
-    (password, verifier): (String, Verifier),
+    (password, required): (String, RequiredCredential),
 ) -> Result<(), ApiError> {
     let permit = server.console.password_checks.clone().acquire_owned().await.map_err(ApiError::unavailable)?;
     // Move the semaphore permit into the hashing thread, because that thread keeps running if the client disconnects.
-    let (is_right, _) = on_thread(move || (matches_verifier(&password, &verifier), permit)).await;
+    let name = user.to_owned();
+    let check = move || match required {
+        RequiredCredential::None => true,
+        RequiredCredential::Password(verifier) => matches_verifier(&password, &verifier),
+        RequiredCredential::Md5Password(hash) => hash.matches(&password, &name),
+    };
+    let (is_right, _) = on_thread(move || (check(), permit)).await;
     let wait = server.sql_listener.throttle().lock().attempt(SystemClock.now(), peer.address.ip(), user, is_right);
     let too_many = || ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too many failed logins, try again later");
     SystemClock.sleep(wait.ok_or_else(too_many)?).await;

@@ -67,7 +67,18 @@ pub async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
     let (user, database, address) = (startup::user(hello)?, startup::database(hello)?, caller.permit.address.ip());
     let applicant =
         LoginRequest { user, database, address, tls: caller.tls.is_some(), certificate: caller.certificate.as_deref() };
-    let RequiredCredential::Password(verifier) = gateway.proof(&applicant).await? else { return Ok(()) };
+    let verifier = match gateway.proof(&applicant).await? {
+        RequiredCredential::None => return Ok(()),
+        RequiredCredential::Password(verifier) => verifier,
+        RequiredCredential::Md5Password(hash) => {
+            let salt = uuid::Uuid::new_v4().as_bytes()[..4].to_vec();
+            wire.say().message(Authentication::MD5Password(salt.clone()));
+            let answer = response(wire).await?.into_password().map_err(|_| violation("malformed password message"))?;
+            let is_right = hash.accepts(&salt, &answer.password);
+            count_attempt(throttle, address, user, is_right).await?;
+            return if is_right { Ok(()) } else { Err(wrong_password(user)) };
+        }
+    };
     let scram = caller.tls.clone().unwrap_or_default();
     let plus = scram.supports_channel_binding().then_some(SCRAM_SHA_256_PLUS_METHOD);
     let methods: Vec<String> = plus.into_iter().chain([SCRAM_SHA_256_METHOD]).map(str::to_owned).collect();
@@ -83,25 +94,33 @@ pub async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
     wire.say().message(Authentication::SASLContinue(challenge.into()));
     let last = response(wire).await?.into_sasl_response().map_err(malformed)?;
     let verdict = pending.on_client_final_message(&last.data);
-    let wait = throttle.lock().attempt(SystemClock.now(), address, user, verdict.is_ok());
-    let too_many =
-        || SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, "too many failed logins, try again later");
-    let wait = wait.ok_or_else(too_many)?;
-    if !wait.is_zero() {
-        SystemClock.sleep(wait).await;
-    }
+    count_attempt(throttle, address, user, verdict.is_ok()).await?;
     let signature = verdict.map_err(|error| match error {
-        PgWireError::InvalidPassword(_) => {
-            let message = format!("password authentication failed for user \"{user}\"");
-            StartupFailure::Refused(SqlError::new(SqlState::INVALID_PASSWORD, message))
-        }
+        PgWireError::InvalidPassword(_) => wrong_password(user),
         other => malformed(other),
     })?;
     wire.say().message(Authentication::SASLFinal(signature.into()));
     Ok(())
 }
 
-/// Reads the client's next SASL message. Any other message is refused unread, since the client is unauthenticated.
+/// Records a login attempt, and waits as long as the failed ones before it require. Fails with 28000 after too many.
+async fn count_attempt(throttle: &Mutex<Throttle>, address: std::net::IpAddr, user: &str, is_right: bool) -> Result<(), SqlError> {
+    let wait = throttle.lock().attempt(SystemClock.now(), address, user, is_right);
+    let too_many =
+        || SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, "too many failed logins, try again later");
+    let wait = wait.ok_or_else(too_many)?;
+    if !wait.is_zero() {
+        SystemClock.sleep(wait).await;
+    }
+    Ok(())
+}
+
+fn wrong_password(user: &str) -> StartupFailure {
+    let message = format!("password authentication failed for user \"{user}\"");
+    StartupFailure::Refused(SqlError::new(SqlState::INVALID_PASSWORD, message))
+}
+
+/// Reads the client's next SASL or password message. Any other message is refused unread, since the client is unauthenticated.
 async fn response<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut MessageStream<S>,
 ) -> Result<PasswordMessageFamily, StartupFailure> {

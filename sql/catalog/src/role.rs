@@ -142,7 +142,7 @@ pub struct Role {
     /// The maximum number of sessions, or −1 for no limit. It does not apply to superusers.
     #[prost(sint32, tag = "10")]
     pub connection_limit: i32,
-    /// The password verifier (`session::Verifier`) as text.
+    /// The stored password (`session::Verifier` or `session::Md5Hash`) as text.
     #[prost(string, optional, tag = "11")]
     pub verifier: Option<String>,
     /// VALID UNTIL: when the password expires, in microseconds since 1970 UTC; `i64::MAX` for infinity.
@@ -151,6 +151,13 @@ pub struct Role {
     /// The text set by COMMENT ON ROLE.
     #[prost(string, optional, tag = "13")]
     pub comment: Option<String>,
+}
+
+impl Role {
+    /// Returns true if the password is stored as an MD5 hash, which includes the role's name.
+    pub fn has_md5_password(&self) -> bool {
+        self.verifier.as_ref().is_some_and(|stored| stored.starts_with("md5"))
+    }
 }
 
 /// Omits the password verifier, which must not appear in logs.
@@ -323,10 +330,10 @@ impl Roles {
         self.all.iter().any(|role| role.verifier.is_some())
     }
     /// Returns true if these roles do not lock out the administrator. That is so if no role has a password, or if some
-    /// superuser can log in with a password that never expires.
+    /// superuser can log in by SCRAM with a password that never expires.
     pub fn let_somebody_in(&self) -> bool {
         let lasts = |role: &Role| role.valid_until_us.is_none_or(|until| until == i64::MAX);
-        let can = |role: &Role| role.verifier.is_some() && role.can_login && role.superuser && lasts(role);
+        let can = |role: &Role| role.verifier.is_some() && !role.has_md5_password() && role.can_login && role.superuser && lasts(role);
         !self.has_passwords() || self.all.iter().any(can)
     }
 }

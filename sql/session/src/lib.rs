@@ -52,7 +52,7 @@ pub use cluster::lock_waits::LockWaitLog;
 pub use config::{ClientAccess, GatewayConfig, Startup};
 pub use field::Field;
 pub use gateway::Gateway;
-pub use login::{LoginRequest, RequiredCredential, Verifier};
+pub use login::{LoginRequest, Md5Hash, RequiredCredential, Verifier};
 pub use pg::Encoding;
 pub use session::FunctionCall;
 pub use session::{

@@ -323,8 +323,8 @@ fn is_role(kind: u16) -> bool {
     matches!(kind, token::ROLE | token::USER | token::GROUP_P)
 }
 
-/// Returns `text` cut off before the first password in a role statement, so that it is safe to show to others. `text`
-/// may itself be truncated.
+/// Returns `text` cut off before the first password in a role statement, so that it is safe to show to others. It is
+/// also cut off before a string that holds such a statement, such as the code of DO. `text` may itself be truncated.
 pub fn without_passwords(text: &str) -> &str {
     if !text.as_bytes().windows(8).any(|word| word.eq_ignore_ascii_case(b"password")) {
         return text;
@@ -335,6 +335,9 @@ pub fn without_passwords(text: &str) -> &str {
         if token.kind == 0 {
             return text;
         }
+        if matches!(token.kind, token::SCONST | token::USCONST) && sets_password(&text[token.start..token.end]) {
+            break;
+        }
         about_role |= matches!(last, token::CREATE | token::ALTER) && is_role(token.kind);
         (last, end) = (token.kind, token.end);
         if about_role && last == token::PASSWORD {
@@ -342,6 +345,15 @@ pub fn without_passwords(text: &str) -> &str {
         }
     }
     &text[..end]
+}
+
+/// Returns true if the code in a string constant may set a role's password. The code may be in any language, and may
+/// assemble its statements at run time, so only its words can tell.
+fn sets_password(code: &str) -> bool {
+    let code = code.to_ascii_lowercase().replace("\\n", " ");
+    let words = Vec::from_iter(code.split(|letter: char| !letter.is_ascii_alphabetic()).filter(|word| !word.is_empty()));
+    let is_role_statement = |pair: &[&str]| matches!(pair, ["create" | "alter", "role" | "user" | "group"]);
+    words.contains(&"password") && words.windows(2).any(is_role_statement)
 }
 
 #[cfg(test)]
@@ -392,6 +404,8 @@ mod tests {
                 "select 1; create /* x */ user \"a\" encrypted Password $$secret$$",
                 "select 1; create /* x */ user \"a\" encrypted Password",
             ),
+            ("DO $$DECLARE p text := 'secret'; BEGIN EXECUTE 'ALTER ROLE a PASSWORD ' || p; END$$", "DO"),
+            ("DO 'BEGIN UPDATE users SET password = 1; END'", "DO 'BEGIN UPDATE users SET password = 1; END'"),
             ("select 1a; alter user a password 'secret'", "select"),
             ("insert into users (password) values ('cut o", "insert into users (password) values ("),
         ] {

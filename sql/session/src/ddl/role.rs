@@ -19,10 +19,19 @@ use postgres_protocol::password::scram_sha_256;
 use uuid::Uuid;
 
 use super::{PendingDdl, membership, owner};
-use crate::login::{Verifier, parse_rules};
+use crate::login::{Md5Hash, Verifier, parse_rules};
 
 /// The prefix of role names that PostgreSQL reserves.
 const RESERVED: &str = "pg_";
+
+/// The session's settings that apply to the options of a role.
+#[derive(Clone, Copy)]
+pub struct RoleSettings<'a> {
+    /// The formats in which VALID UNTIL is read.
+    pub format: &'a FormatSettings,
+    /// True if `password_encryption` is `md5`.
+    pub hashes_by_md5: bool,
+}
 
 /// Runs a role statement, and returns its command tag and notices. Errors match PostgreSQL's.
 ///
@@ -32,7 +41,7 @@ pub async fn run(
     client: &kv::Client,
     pending: &mut PendingDdl,
     statement: &RoleStatement,
-    format: &FormatSettings,
+    settings: RoleSettings<'_>,
     needs_superuser: fn(&str) -> bool,
 ) -> SqlResult<(&'static str, Vec<SqlError>)> {
     let catalog = Arc::clone(&pending.catalog);
@@ -41,7 +50,7 @@ pub async fn run(
     let tag = match statement {
         RoleStatement::Create { name, options } => {
             check_create(&catalog, options)?;
-            create(client, &mut roles, name, (options, format), &mut notices).await?;
+            create(client, &mut roles, name, (options, settings), &mut notices).await?;
             for change in first_memberships(name, options) {
                 notices.extend(membership::change(&catalog, &mut roles, &change)?);
             }
@@ -50,11 +59,11 @@ pub async fn run(
         RoleStatement::Alter { role, options } => {
             let role = altered(&catalog, &mut roles, role)?;
             check_alter(&catalog, role, options)?;
-            set(role, (options, format), &mut notices)?;
+            set(role, (options, settings), &mut notices)?;
             "ALTER ROLE"
         }
         RoleStatement::Rename { role, to } => {
-            rename(&catalog, &mut roles, (role, to))?;
+            notices.extend(rename(&catalog, &mut roles, (role, to))?);
             "ALTER ROLE"
         }
         RoleStatement::Membership(change, tag) => {
@@ -303,7 +312,7 @@ async fn create(
     client: &kv::Client,
     roles: &mut Roles,
     name: &str,
-    options: (&RoleOptions, &FormatSettings),
+    options: (&RoleOptions, RoleSettings<'_>),
     notices: &mut Vec<SqlError>,
 ) -> SqlResult<()> {
     check_new(roles, name)?;
@@ -318,7 +327,7 @@ async fn create(
 /// Applies the options of CREATE or ALTER ROLE to a role.
 fn set(
     role: &mut Role,
-    (options, format): (&RoleOptions, &FormatSettings),
+    (options, settings): (&RoleOptions, RoleSettings<'_>),
     notices: &mut Vec<SqlError>,
 ) -> SqlResult<()> {
     let notice = |message: &str| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message);
@@ -344,17 +353,16 @@ fn set(
         role.connection_limit = limit;
     }
     if let Some(until) = &options.valid_until {
-        let until = text::parse_plain(&Text::from(until.as_str()), PgType::TimestampTz, format)?;
+        let until = text::parse_plain(&Text::from(until.as_str()), PgType::TimestampTz, settings.format)?;
         role.valid_until_us = if let Datum::TimestampTz(until) = until { Some(until) } else { None };
     }
     match &options.password {
         None => {}
         Some(Password::Removed) => role.verifier = None,
-        Some(Password::Said(password)) if password.is_empty() => {
-            notices.push(notice("empty string is not a valid password, clearing password"));
-            role.verifier = None;
+        Some(Password::Said(password)) => {
+            role.verifier = stored_password(password, &role.name, settings.hashes_by_md5);
+            notices.extend(role.verifier.is_none().then(|| notice("empty string is not a valid password, clearing password")));
         }
-        Some(Password::Said(password)) => role.verifier = Some(verifier(password)?),
     }
     if role.oid == POSTGRES_OID && !role.superuser {
         return Err(SqlError::unsupported("the role postgres without SUPERUSER"));
@@ -362,16 +370,15 @@ fn set(
     Ok(())
 }
 
-/// Returns the SCRAM verifier to store for a password. A password that already is a verifier is stored unchanged.
-fn verifier(password: &str) -> SqlResult<String> {
-    let is_hash = |hash: &str| hash.len() == 32 && hash.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-    if password.strip_prefix("md5").is_some_and(is_hash) {
-        return Err(SqlError::unsupported("a password that was hashed by MD5")
-            .with_hint("Say the password itself, or its SCRAM-SHA-256 verifier."));
-    }
-    match password.parse::<Verifier>() {
-        Ok(_) => Ok(password.to_owned()),
-        Err(_) => Ok(scram_sha_256(password.as_bytes())),
+/// Returns the text to store for the password of `user`, or `None` for the empty password. A password that already is
+/// a SCRAM verifier or an MD5 hash is stored unchanged.
+fn stored_password(password: &str, user: &str, hashes_by_md5: bool) -> Option<String> {
+    match (Md5Hash::parse(password), password.parse::<Verifier>()) {
+        _ if password.is_empty() => None,
+        (Some(hash), _) => (!hash.matches("", user)).then(|| hash.into_text()),
+        (_, Ok(verifier)) => (!verifier.is_of_empty_password()).then(|| password.to_owned()),
+        _ if hashes_by_md5 => Some(Md5Hash::of(password, user).into_text()),
+        _ => Some(scram_sha_256(password.as_bytes())),
     }
 }
 
@@ -384,7 +391,7 @@ fn in_use(catalog: &CatalogSnapshot, role: u32) -> Option<&'static str> {
         .map(|(_, word)| word)
 }
 
-fn rename(catalog: &CatalogSnapshot, roles: &mut Roles, (name, to): (&str, &str)) -> SqlResult<()> {
+fn rename(catalog: &CatalogSnapshot, roles: &mut Roles, (name, to): (&str, &str)) -> SqlResult<Option<SqlError>> {
     let role = existing(roles, name)?.clone();
     if let Some(user) = in_use(catalog, role.oid) {
         let user = if role.oid == catalog.searched().actor.session_user { "session user" } else { user };
@@ -401,8 +408,10 @@ fn rename(catalog: &CatalogSnapshot, roles: &mut Roles, (name, to): (&str, &str)
         return Err(SqlError::unsupported("another name for the role postgres"));
     }
     check_new(roles, to)?;
-    existing(roles, name)?.name = to.to_owned();
-    Ok(())
+    let renamed = existing(roles, name)?;
+    renamed.name = to.to_owned();
+    let cleared = renamed.verifier.take_if(|_| role.has_md5_password());
+    Ok(cleared.map(|_| SqlError::notice(Severity::Notice, SqlState::SUCCESS, "MD5 password cleared because of role rename")))
 }
 
 fn drop_role(

@@ -17,7 +17,7 @@ pub mod throttle;
 mod verifier;
 
 use self::rules::{BadRule, ClientCert, Method, Rule};
-pub use self::{rules::LoginRequest, verifier::Verifier};
+pub use self::{rules::LoginRequest, verifier::{Md5Hash, Verifier}};
 use catalog::{
     Role, Roles,
     error::{SqlError, SqlResult, SqlState},
@@ -30,6 +30,8 @@ pub enum RequiredCredential {
     None,
     /// A SCRAM exchange against this verifier.
     Password(Verifier),
+    /// An MD5 challenge against this hash.
+    Md5Password(Md5Hash),
 }
 
 /// Parses login rules. Fails with 22023 for an invalid line, and 0A000 for a PostgreSQL feature that is not supported.
@@ -78,16 +80,19 @@ pub(crate) fn proof(
             Err(refused(&format!("certificate authentication failed for user \"{user}\"")))
         }
         (Method::Trust | Method::Cert, ..) => Ok(RequiredCredential::None),
-        (Method::Scram, ..) if !roles.has_passwords() => Err(refused("no role has a password yet")
+        (Method::Scram | Method::Md5, ..) if !roles.has_passwords() => Err(refused("no role has a password yet")
             .with_hint("Set the first one with: flaredb ctl login set-password postgres")),
-        (Method::Scram, ..) => Ok(password_of(roles, user, now_us)),
+        (Method::Scram | Method::Md5, ..) => Ok(password_of(roles, user, rule.method, now_us)),
     }
 }
 
-fn password_of(roles: &Roles, user: &str, now_us: i64) -> RequiredCredential {
+fn password_of(roles: &Roles, user: &str, method: Method, now_us: i64) -> RequiredCredential {
     let counts = |role: &&Role| role.valid_until_us.is_none_or(|until| until >= now_us);
-    let known = roles.named(user).filter(counts).and_then(|role| role.verifier.as_ref()?.parse().ok());
-    RequiredCredential::Password(known.unwrap_or_else(|| Verifier::of_nobody(user, &roles.secret)))
+    let stored = roles.named(user).filter(counts).and_then(|role| role.verifier.as_deref()).unwrap_or_default();
+    match Md5Hash::parse(stored).filter(|_| method == Method::Md5) {
+        Some(hash) => RequiredCredential::Md5Password(hash),
+        None => RequiredCredential::Password(stored.parse().unwrap_or_else(|_| Verifier::of_nobody(user, &roles.secret))),
+    }
 }
 
 /// Returns the role of a client that has authenticated as `user`. Fails with 28000 if the role does not exist or may
@@ -118,6 +123,17 @@ mod tests {
         for text in wrong {
             assert!(text.parse::<Verifier>().is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn an_md5_hash_counts_only_under_the_method_md5() {
+        let (mut roles, hash) = (Roles::default(), Md5Hash::of("pencil", "postgres"));
+        roles.all[0].verifier = Some(hash.clone().into_text());
+        assert_eq!(password_of(&roles, "postgres", Method::Md5, 0), RequiredCredential::Md5Password(hash.clone()));
+        let nobody = RequiredCredential::Password(Verifier::of_nobody("postgres", b""));
+        assert_eq!(password_of(&roles, "postgres", Method::Scram, 0), nobody);
+        let response = postgres_protocol::authentication::md5_hash(b"postgres", b"pencil", [1, 2, 3, 4]);
+        assert!(hash.accepts(&[1, 2, 3, 4], &response) && !hash.accepts(&[1, 2, 3, 5], &response));
     }
 
     #[test]

@@ -15,8 +15,10 @@ pub enum Method {
     Trust,
     /// The client is refused.
     Reject,
-    /// Password authentication by SCRAM. `md5` means the same, as it does in PostgreSQL for a SCRAM verifier.
+    /// Password authentication by SCRAM.
     Scram,
+    /// Like `Scram`, but a role whose password is stored as an MD5 hash gets an MD5 challenge.
+    Md5,
     /// Authentication by a certificate whose common name is the user's name.
     Cert,
 }
@@ -160,7 +162,8 @@ impl Rule {
         let method = match single(next("authentication method")?)? {
             "trust" => Method::Trust,
             "reject" => Method::Reject,
-            "scram-sha-256" | "md5" => Method::Scram,
+            "scram-sha-256" => Method::Scram,
+            "md5" => Method::Md5,
             "cert" => Method::Cert,
             other if OTHER_METHODS.contains(&other) => {
                 return Err(BadRule::Unsupported(format!("the authentication method {other}")));
