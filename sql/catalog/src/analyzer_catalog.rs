@@ -396,7 +396,8 @@ impl<'a> RequestedObjects<'a> {
 
     fn object(&mut self, object: &'a Object) {
         let is_off = object.kind == ObjectKind::Rule && self.runs && self.snapshot.searched().actor.replica;
-        if is_off || object.kind == ObjectKind::Note || self.objects.insert(object.id, object).is_some() {
+        let is_unknown = object.kind == ObjectKind::Note || !object.kind.has_sql_definition();
+        if is_off || is_unknown || self.objects.insert(object.id, object).is_some() {
             return;
         }
         let is_unread = object.kind == ObjectKind::Function && !self.runs;
@@ -458,9 +459,12 @@ impl<'a> RequestedObjects<'a> {
         {
             snapshot.tables().for_each(|table| self.table(table));
         }
-        // Triggers on different tables may share a name. Collect a trigger only if the text also names its table.
+        // Triggers on different tables may share a name. Collect a trigger only if the text also names its table, or a
+        // partition of that.
         let is_near = |object: &Object| {
-            object.rule_of.and_then(|id| snapshot.by_id(id)).is_none_or(|table| is_named(&table.name))
+            let tables =
+                object.rule_of.filter(|id| snapshot.by_id(*id).is_some()).map(|id| snapshot.with_partitions(id));
+            tables.is_none_or(|tables| tables.iter().any(|table| is_named(&table.name)))
         };
         let named = |object: &&Object| names_object(text, &words, object) && is_near(object);
         for id in snapshot.candidates_in(&words) {

@@ -78,6 +78,7 @@ impl CatalogChanges {
                 && object.extension.is_some()
                 && matches!(&*object.name, "halfvec" | "ltree")
         };
+        let is_extended = |object: &Object| object.kind.has_generated_definition() || !object.kind.has_sql_definition();
         let roles = self.roles.as_deref();
         let uses = [
             (Feature::HashShardedIndexes, self.put.iter().any(is_sharded)),
@@ -89,7 +90,8 @@ impl CatalogChanges {
             (Feature::VectorIndexes, self.put.iter().any(has_vector_index)),
             (Feature::SystemSettings, roles.is_some_and(|roles| !roles.system_settings.is_empty())),
             (Feature::NamespaceGrants, roles.is_some_and(|roles| !roles.namespace_grants.is_empty())),
-            (Feature::ExtendedObjects, self.put_objects.iter().any(|object| object.kind.has_generated_definition())),
+            (Feature::ExtendedObjects, self.put_objects.iter().any(is_extended)),
+            (Feature::ExtendedObjects, roles.is_some_and(|roles| roles.iter().any(|role| role.has_md5_password()))),
             (Feature::Collations, self.uses_collations()),
         ];
         uses.into_iter().filter_map(|(feature, is_used)| is_used.then_some(feature)).collect()
@@ -152,12 +154,13 @@ impl CatalogChanges {
             return Err(duplicate_relation(name));
         }
         let is_view = |object: &Object| matches!(object.kind, ObjectKind::View | ObjectKind::Query);
+        let needs_its_parts = |object: &Object| is_view(object) || !object.kind.has_sql_definition();
         for object in &self.put_objects {
             let is_hidden = is_view(object) && is_twice(&(&object.schema, &object.name));
             if is_hidden || merged.namesakes(object).any(|id| !self.namesakes.contains(&id)) {
                 return Err(conflict(&format!("an object named \"{}\"", object.name)));
             }
-            if is_view(object) && !object.tables.iter().chain(&object.objects).all(|id| merged.has(*id)) {
+            if needs_its_parts(object) && !object.tables.iter().chain(&object.objects).all(|id| merged.has(*id)) {
                 return Err(conflict(&format!("what \"{}\" is made of", object.name)));
             }
         }
@@ -171,8 +174,9 @@ impl CatalogChanges {
         if let Some(table) = self.put.iter().chain(others).find(has_lost_type) {
             return Err(conflict(&format!("what \"{}\" is made of", table.name)));
         }
-        match self.dropped_ids().flat_map(|id| merged.users_of(id)).find(|user| is_view(user)) {
-            Some(view) => Err(conflict(&format!("the view \"{}\"", view.name))),
+        match self.dropped_ids().flat_map(|id| merged.users_of(id)).find(|user| needs_its_parts(user)) {
+            Some(view) if is_view(view) => Err(conflict(&format!("the view \"{}\"", view.name))),
+            Some(_) => Err(conflict("a publication or an event trigger")),
             None => Ok(()),
         }
     }

@@ -5,15 +5,18 @@
 
 use pg::{
     ObjectKind,
-    dependencies::{PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EXTENSION, PG_NAMESPACE, PG_OPFAMILY, PG_POLICY, PG_TYPE},
+    dependencies::{
+        PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EVENT_TRIGGER, PG_EXTENSION, PG_NAMESPACE, PG_OPFAMILY, PG_POLICY,
+        PG_PUBLICATION, PG_PUBLICATION_NAMESPACE, PG_PUBLICATION_REL, PG_TYPE,
+    },
     oids::{id_of, object_of, table_of},
 };
 
 use crate::{
-    Address, CatalogSnapshot, Object, Sequence, Table, TableDescriptor,
+    Address, CatalogSnapshot, Object, ObjectDescriptor, Sequence, Table, TableDescriptor,
     access::{Class, Securable},
     analyzer_catalog,
-    error::SqlResult,
+    error::{SqlError, SqlResult, SqlState},
     name::{PUBLIC_SCHEMA, quoted},
     oids,
     protection::Policy,
@@ -77,6 +80,20 @@ impl TableDescriptor {
     }
 }
 
+impl ObjectDescriptor {
+    /// Returns the address of an object that has no [SQL definition](ObjectKind::has_sql_definition).
+    pub fn own_address(&self) -> Option<Address> {
+        let class = match self.kind {
+            ObjectKind::Publication => PG_PUBLICATION,
+            ObjectKind::PublishedTable => PG_PUBLICATION_REL,
+            ObjectKind::PublishedSchema => PG_PUBLICATION_NAMESPACE,
+            ObjectKind::EventTrigger => PG_EVENT_TRIGGER,
+            _ => return None,
+        };
+        Some(Address::new(class, oids::view(self.id)))
+    }
+}
+
 impl CatalogSnapshot {
     /// Resolves an address. Returns `None` for an unknown address, and for built-in objects except the schema `public`.
     pub fn entity(&self, address: Address) -> Option<Entity<'_>> {
@@ -106,6 +123,14 @@ impl CatalogSnapshot {
         }
     }
 
+    /// Looks up a publication or an event trigger. Fails with 42704 if there is none.
+    pub fn unqualified(&self, class: Class, name: &str) -> SqlResult<&Object> {
+        let kind = if class == Class::Publication { ObjectKind::Publication } else { ObjectKind::EventTrigger };
+        let missing =
+            || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("{} \"{name}\" does not exist", class.noun()));
+        self.named(kind, "", name).ok_or_else(missing)
+    }
+
     /// All policies, with their tables.
     pub fn policies(&self) -> impl Iterator<Item = (&Table, &Policy)> {
         self.tables().flat_map(|table| self.policies_of(table.id).iter().map(move |policy| (table, policy)))
@@ -120,11 +145,15 @@ impl CatalogSnapshot {
         (self.tables().filter(|table| table.schema == schema).map(|table| table.id))
             .chain(self.sequences().filter(|sequence| sequence.schema == schema).map(|sequence| sequence.id))
             .chain(self.objects().filter(is_member).chain(classes).map(|object| object.id))
+            .chain(self.of_kind(ObjectKind::PublishedSchema).filter(|own| own.schema == schema).map(|own| own.id))
             .collect()
     }
 
     /// Returns the object addresses (class and oid, as in `pg_depend`) of the table, sequence or object with this id.
     pub fn addresses(&self, id: u32) -> SqlResult<Vec<Address>> {
+        if let Some(address) = self.object(id).and_then(|object| object.own_address()) {
+            return Ok(vec![address]);
+        }
         Ok(match self.object(id).map(|object| object.kind) {
             None => vec![Address::relation(oids::of(id))],
             Some(ObjectKind::View) => vec![Address::relation(oids::view(id))],
@@ -215,6 +244,14 @@ impl CatalogSnapshot {
             (ObjectKind::View, _) if address.oid == oids::rule(object.id) => format!("rule _RETURN on {}", view()),
             (ObjectKind::View, _) if address == Address::relation(oids::view(object.id)) => view(),
             (ObjectKind::Extension, _) => format!("extension {}", object.name),
+            (ObjectKind::EventTrigger, _) => format!("event trigger {}", object.name),
+            (ObjectKind::Publication, _) => format!("publication {}", object.name),
+            (ObjectKind::PublishedTable | ObjectKind::PublishedSchema, _) => {
+                let table = object.tables.first().map(|id| self.described(Address::relation(oids::of(*id))));
+                let publication = object.objects.first().and_then(|id| self.object(*id)).map_or("", |own| &own.name);
+                let member = table.unwrap_or_else(|| format!("schema {}", object.schema));
+                format!("publication of {member} in publication {publication}")
+            }
             (ObjectKind::OperatorClass, _) => {
                 let noun = if address.class == PG_OPFAMILY { "family" } else { "class" };
                 format!("operator {noun} {} for access method {}", object.name, object.access_method())

@@ -18,6 +18,7 @@
 //! | [`entity`] | one type for every object or part of one, identified by an [`Address`] |
 //! | [`dependency`] | dependencies between objects, for `pg_depend` and DROP |
 //! | [`access`] | owners and privileges |
+//! | [`publication`] | the tables that publications include, and the checks of their replica identity |
 //! | [`placement`] | the placement of tables' replicas and leaders |
 //! | [`analyzer_catalog`] | builds the analyser's catalog (`pg::AnalyzerCatalog`) for a statement |
 //! | [`system`] | `pg_catalog` as rows of a snapshot |
@@ -52,7 +53,9 @@ pub mod object;
 pub mod oids;
 pub mod placement;
 pub mod planted;
+pub mod properties;
 pub mod protection;
+pub mod publication;
 pub mod record;
 pub mod role;
 mod role_merge;

@@ -14,6 +14,7 @@ use crate::{
     envelope::{corrupt, record_of, versioned},
     error::SqlResult,
     name::PUBLIC_SCHEMA,
+    properties::{EventTrigger, Properties, Publication, PublishedTable},
 };
 
 /// The stored definition of an object that is neither a table nor a sequence.
@@ -47,6 +48,8 @@ pub struct ObjectDescriptor {
     pub rule_of: Option<u32>,
     /// The id of the extension that created the object.
     pub extension: Option<u32>,
+    /// The fields of an object that has no [SQL definition](ObjectKind::has_sql_definition).
+    pub properties: Option<Properties>,
 }
 
 impl ObjectDescriptor {
@@ -67,7 +70,30 @@ impl ObjectDescriptor {
             rule_of,
             extension: None,
             is_bound: false,
+            properties: None,
         }
+    }
+    /// Creates version 1 of an object that has no SQL definition, is in no schema, and refers to no other object.
+    pub fn with_properties(id: u32, kind: ObjectKind, name: String, properties: Option<Properties>) -> Self {
+        let (others, tables, objects) = (Vec::new(), Vec::new(), Vec::new());
+        let made = pg::Object { kind, schema: String::new(), name, others, rule_of: None, tables, objects };
+        ObjectDescriptor { properties, ..Self::new(id, made, Vec::new(), Vec::new()) }
+    }
+    /// Returns the next version of the descriptor, with other properties.
+    pub fn changed(&self, properties: Properties) -> Self {
+        ObjectDescriptor { properties: Some(properties), version: self.version + 1, ..self.clone() }
+    }
+    /// Returns the parameters of a publication; `None` for another kind of object.
+    pub fn publication(&self) -> Option<&Publication> {
+        if let Some(Properties::Publication(own)) = &self.properties { Some(own) } else { None }
+    }
+    /// Returns the column list and row filter of a table in a publication; `None` for another kind of object.
+    pub fn published_table(&self) -> Option<&PublishedTable> {
+        if let Some(Properties::PublishedTable(own)) = &self.properties { Some(own) } else { None }
+    }
+    /// Returns the fields of an event trigger; `None` for another kind of object.
+    pub fn event_trigger(&self) -> Option<&EventTrigger> {
+        if let Some(Properties::EventTrigger(own)) = &self.properties { Some(own) } else { None }
     }
     /// Creates the tombstone that marks the schema `public` as [dropped](Self::is_gone).
     pub fn gone_public(id: u32) -> Self {
@@ -104,7 +130,7 @@ impl ObjectDescriptor {
             // For a trigger, check `rule_of`: the table that it was created on. `tables` would also match that table's
             // partitions.
             ObjectKind::Trigger if self.rule_of.is_some() => self.rule_of == Some(table),
-            ObjectKind::Trigger | ObjectKind::Note => self.tables.contains(&table),
+            ObjectKind::Trigger | ObjectKind::Note | ObjectKind::PublishedTable => self.tables.contains(&table),
             ObjectKind::Statistics => self.tables.first() == Some(&table),
             ObjectKind::Rule | ObjectKind::Query | ObjectKind::Condition => self.rule_of == Some(table),
             _ => false,
@@ -143,10 +169,12 @@ struct ObjectRecord {
     extension: Option<u32>,
     #[prost(bool, tag = "13")]
     is_bound: bool,
+    #[prost(oneof = "Properties", tags = "20, 21, 22")]
+    properties: Option<Properties>,
 }
 
 /// Records store a kind as its index in this array, so the order must not change.
-const KINDS: [ObjectKind; 18] = [
+const KINDS: &[ObjectKind] = &[
     ObjectKind::Schema,
     ObjectKind::View,
     ObjectKind::Type,
@@ -165,6 +193,10 @@ const KINDS: [ObjectKind; 18] = [
     ObjectKind::Statistics,
     ObjectKind::TextSearchConfiguration,
     ObjectKind::TextSearchDictionary,
+    ObjectKind::Publication,
+    ObjectKind::PublishedTable,
+    ObjectKind::PublishedSchema,
+    ObjectKind::EventTrigger,
 ];
 
 /// Encodes a descriptor for storage.
@@ -184,6 +216,7 @@ pub fn encode(object: &ObjectDescriptor) -> Bytes {
         rule_of: object.rule_of,
         extension: object.extension,
         is_bound: object.is_bound,
+        properties: object.properties,
     })
 }
 
@@ -205,6 +238,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Object> {
         rule_of: record.rule_of,
         extension: record.extension,
         is_bound: record.is_bound,
+        properties: record.properties,
     }))
 }
 
@@ -214,7 +248,7 @@ mod tests {
 
     #[test]
     fn descriptors_come_back() {
-        for kind in KINDS {
+        for kind in KINDS.iter().copied() {
             let object = ObjectDescriptor {
                 id: 100,
                 kind,
@@ -229,6 +263,7 @@ mod tests {
                 rule_of: Some(7),
                 extension: Some(6),
                 is_bound: true,
+                properties: Some(Properties::Publication(Publication { update: true, ..Publication::default() })),
             };
             assert_eq!(*decode(&encode(&object)).unwrap(), object);
         }

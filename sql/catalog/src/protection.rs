@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use prost::Message;
 
-use crate::acl::Acl;
+use crate::{acl::Acl, role::Roles};
 
 /// The key of an object's owner and privileges: (database id, object oid). The database id is [`SHARED`] if the object
 /// is itself a database.
@@ -105,6 +105,16 @@ pub struct DefaultAcl {
     /// for one schema, they are added to the defaults.
     #[prost(message, required, tag = "3")]
     pub acl: Acl,
+}
+
+impl DefaultAcl {
+    /// Describes the default privileges for a schema, or for the whole database, as PostgreSQL's messages do.
+    pub fn described(&self, roles: &Roles, schema: Option<&str>) -> String {
+        let nouns = [("r", "relations"), ("S", "sequences"), ("f", "functions"), ("T", "types")];
+        let objects = nouns.iter().find(|(letter, _)| *letter == self.objects).map_or("schemas", |(_, noun)| noun);
+        let place = schema.map(|name| format!(" in schema {name}")).unwrap_or_default();
+        format!("default privileges on new {objects} belonging to role {}{place}", roles.name_of(self.role))
+    }
 }
 
 /// A transaction's change to one `Protection` record. `None` means that the record does not exist.

@@ -45,9 +45,10 @@ impl CatalogSnapshot {
             let has_place = |place: &i16| match usize::try_from(*place) {
                 Ok(0) => columns.iter().all(has),
                 Ok(place) => columns.get(place - 1).is_some_and(has),
-                Err(_) => false,
+                Err(_) => has(&(i32::from(*place).cast_unsigned(), String::new())),
             };
-            lacking & privilege == 0 || (columns.iter().any(has) && wanted.iter().all(has_place))
+            lacking & privilege == 0
+                || ((!wanted.is_empty() || columns.iter().any(has)) && wanted.iter().all(has_place))
         };
         [(acl::SELECT, used.selected), (acl::INSERT, used.inserted), (acl::UPDATE, used.updated)]
             .into_iter()

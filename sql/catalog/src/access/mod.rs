@@ -22,4 +22,4 @@ mod securable;
 
 pub use check::{SequenceUse, denied};
 pub use pg::access::Class;
-pub use securable::{Securable, all_privileges, default_acl};
+pub use securable::{SYSTEM_COLUMNS, Securable, all_privileges, default_acl};

@@ -17,7 +17,7 @@ use crate::{
     name::PG_CATALOG,
     oids,
     protection::{Protection, ProtectionKey, SHARED},
-    role::{DATABASE_OWNER, POSTGRES_OID},
+    role::{DATABASE_OWNER, POSTGRES_OID, READ_ALL_STATS},
 };
 
 /// System relations that PUBLIC may not read.
@@ -36,6 +36,10 @@ const PRIVATE_RELATIONS: [&str; 13] = [
     "pg_statistic_ext_data",
     "pg_user_mapping",
 ];
+/// The private system relations that `pg_read_all_stats` may read.
+const MEMORY_VIEWS: [&str; 2] = ["pg_backend_memory_contexts", "pg_shmem_allocations"];
+/// The system columns of a table. Their `attnum` counts down from -1.
+pub const SYSTEM_COLUMNS: [&str; 6] = ["ctid", "xmin", "cmin", "xmax", "cmax", "tableoid"];
 /// The oids and names of the rows of `pg_language`.
 const LANGUAGES: [(u32, &str); 4] = [(12, "internal"), (13, "c"), (14, "sql"), (13_708, "plpgsql")];
 
@@ -46,7 +50,7 @@ pub struct Securable {
     pub class: Class,
     /// The object's oid. For a user-defined type, which owns a range of oids, this is the first oid of that range.
     pub oid: u32,
-    /// The schema; `None` for a schema, a database, a language and an extension.
+    /// The schema; `None` for an object that is in no schema, such as a database or an extension.
     pub schema: Option<String>,
     /// The object's name, without its schema.
     pub name: String,
@@ -67,6 +71,7 @@ pub fn all_privileges(class: Class) -> Privileges {
         Class::Database => acl::CREATE | acl::TEMPORARY | acl::CONNECT,
         Class::Operator | Class::Extension => 0,
         Class::Collation => 0,
+        Class::Publication | Class::EventTrigger => 0,
     }
 }
 
@@ -140,10 +145,13 @@ impl Securable {
             ObjectKind::Schema if !object.is_gone() => Class::Schema,
             ObjectKind::Database => Class::Database,
             ObjectKind::Extension => Class::Extension,
+            ObjectKind::Publication => Class::Publication,
+            ObjectKind::EventTrigger => Class::EventTrigger,
             _ => return None,
         };
-        let schema = Some(object.schema.as_str())
-            .filter(|_| !matches!(class, Class::Schema | Class::Database | Class::Extension));
+        let schema = Some(object.schema.as_str()).filter(|_| {
+            object.kind.has_sql_definition() && !matches!(class, Class::Schema | Class::Database | Class::Extension)
+        });
         Some(Securable::new(class, oids::view(object.id), schema, &object.name))
     }
 
@@ -164,6 +172,7 @@ impl Securable {
         let granted = match self.class {
             _ if !self.is_builtin() => None,
             Class::Schema => Some([own, (PUBLIC, acl::USAGE)]),
+            Class::View if MEMORY_VIEWS.contains(&self.name.as_str()) => Some([own, (READ_ALL_STATS, acl::SELECT)]),
             Class::Table | Class::View if !PRIVATE_RELATIONS.contains(&self.name.as_str()) => {
                 Some([own, (PUBLIC, acl::SELECT)])
             }
@@ -262,6 +271,13 @@ impl CatalogSnapshot {
         };
         self.check_schema_usage(&found)?;
         Ok(found)
+    }
+
+    /// Like [`Self::columns_of`], with the system columns of a table. Their negative `attnum` is cast to `u32`.
+    pub fn columns_with_privileges(&self, relation: &Securable) -> Vec<(u32, String)> {
+        let system =
+            (1..).zip(SYSTEM_COLUMNS).map(|(number, name): (i32, &str)| ((-number).cast_unsigned(), name.to_owned()));
+        self.columns_of(relation).into_iter().chain(system.filter(|_| relation.class != Class::View)).collect()
     }
 
     /// Returns the `attnum` and the name of each visible column of a relation.

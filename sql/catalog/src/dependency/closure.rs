@@ -4,6 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use pg::{
     DependencyKind,
+    dependencies::PG_CONSTRAINT,
     oids::{object_of, table_of},
 };
 
@@ -25,6 +26,8 @@ struct DependencyFlags {
     /// True for a partition's copy of an index, constraint or trigger, if the DROP also removes the partition or the
     /// parent table's original.
     with_partition: bool,
+    /// True if the object has a normal dependency on another one that the DROP removes.
+    is_normal: bool,
 }
 
 /// The entities named in a DROP, and everything that depends on them.
@@ -47,7 +50,7 @@ impl<'a> DropClosure<'a> {
             order: Vec::new(),
         };
         for address in named {
-            closure.visit(*address, DependencyFlags { is_silent: true, with_partition: false }, None)?;
+            closure.visit(*address, DependencyFlags { is_silent: true, ..DependencyFlags::default() }, None)?;
         }
         for (address, _) in closure.order.clone() {
             let above =
@@ -69,6 +72,11 @@ impl<'a> DropClosure<'a> {
         self.reached.get(&address).is_some_and(|reached| reached.with_partition)
     }
 
+    /// Returns true if the object at `address` has a normal dependency on another one that the DROP removes.
+    pub fn is_normal_dependent(&self, address: Address) -> bool {
+        self.reached.get(&address).is_some_and(|reached| reached.is_normal)
+    }
+
     /// Returns all entities in drop order: dependents first.
     pub fn addresses(&self) -> impl DoubleEndedIterator<Item = Address> {
         self.order.iter().map(|(address, _)| *address)
@@ -78,6 +86,7 @@ impl<'a> DropClosure<'a> {
         if let Some(known) = self.reached.get_mut(&address) {
             known.is_silent |= how.is_silent;
             known.with_partition |= how.with_partition;
+            known.is_normal |= how.is_normal;
         }
         if self.has(address) {
             return Ok(());
@@ -86,7 +95,7 @@ impl<'a> DropClosure<'a> {
         let owners = self.graph.dependencies(address).into_iter().filter(|row| is_owner(row.kind));
         match Vec::from_iter(owners).into_iter().map(|row| row.referenced).find(|owner| !self.has(*owner)) {
             Some(owner) if cause.is_some() => {
-                self.visit(owner, DependencyFlags::default(), cause)?;
+                self.visit(owner, DependencyFlags { is_normal: true, ..DependencyFlags::default() }, cause)?;
                 return self.visit(address, how, cause);
             }
             Some(owner) if self.named.iter().any(|named| named.covers(owner)) => return Ok(()),
@@ -94,14 +103,15 @@ impl<'a> DropClosure<'a> {
             None => self.reached.insert(address, how),
         };
         let mut dependents = self.graph.dependents(address);
-        // Visit the newest dependent first.
-        dependents
-            .sort_by_cached_key(|row| (Reverse((self.age(row.dependent), row.dependent.oid)), row.dependent.column));
+        // Visit the newest dependent first. A table's constraints count as newer than its defaults.
+        let order = |own: Address| (Reverse((self.age(own), own.class == PG_CONSTRAINT, own.oid)), own.column);
+        dependents.sort_by_cached_key(|row| order(row.dependent));
         for row in dependents {
             let with_partition = matches!(row.kind, DependencyKind::PartitionPri | DependencyKind::PartitionSec);
+            let is_normal = row.kind == DependencyKind::Normal;
             self.visit(
                 row.dependent,
-                DependencyFlags { is_silent: row.kind != DependencyKind::Normal, with_partition },
+                DependencyFlags { is_silent: !is_normal, with_partition, is_normal },
                 Some(address),
             )?;
         }

@@ -3,9 +3,9 @@
 
 use pg::{
     AnalyzerCatalog, Dependency,
-    DependencyKind::{Extension, Internal, Normal},
+    DependencyKind::{Auto, Extension, Internal, Normal},
     ObjectKind,
-    dependencies::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE, PG_POLICY, PG_PROC, PG_REWRITE},
+    dependencies::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE, PG_POLICY, PG_PROC, PG_PUBLICATION, PG_REWRITE},
     oids::{id_of, object_of, table_of},
 };
 
@@ -27,6 +27,7 @@ pub(super) fn add<'a>(rows: &mut Rows, catalog: &CatalogSnapshot, objects: impl 
                     [schema_address(catalog, &object.schema)],
                 );
             }
+            _ if let Some(own) = object.own_address() => add_referenced(rows, catalog, object, own),
             _ => made.push(object),
         }
     }
@@ -39,6 +40,25 @@ pub(super) fn add<'a>(rows: &mut Rows, catalog: &CatalogSnapshot, objects: impl 
             Ok(names) => add_made(rows, catalog, object, &names),
             Err(_) => add_broken(rows, catalog, object),
         }),
+    }
+}
+
+/// Adds the dependencies of an event trigger or of a member of a publication, whose address is `own`.
+fn add_referenced(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, own: Address) {
+    let (class, kind) =
+        if object.kind == ObjectKind::EventTrigger { (PG_PROC, Normal) } else { (PG_PUBLICATION, Auto) };
+    rows.add(own, kind, object.objects.iter().map(|id| Address::new(class, oids::view(*id))));
+    if object.kind == ObjectKind::PublishedSchema {
+        rows.add(own, Auto, [schema_address(catalog, &object.schema)]);
+    }
+    if let Some((table, listed)) = object.tables.first().zip(object.published_table()) {
+        let table = Address::relation(oids::of(*table));
+        rows.add(own, Auto, [table]);
+        rows.add(
+            own,
+            Normal,
+            listed.columns.iter().chain(&listed.filter_columns).map(|id| Address { column: *id, ..table }),
+        );
     }
 }
 
@@ -93,6 +113,10 @@ fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: 
             ObjectKind::View if dependent.column != 0 => continue,
             ObjectKind::Query | ObjectKind::Condition if !is_query || is_inner => continue,
             ObjectKind::Query => rule,
+            // A policy's table is not among the objects that its condition reads.
+            ObjectKind::Condition if object.rule_of.is_some_and(|id| referenced == Address::relation(oids::of(id))) => {
+                continue;
+            }
             ObjectKind::Condition => {
                 let mut policies = object.rule_of.into_iter().flat_map(|table| catalog.policies_of(table));
                 let Some(policy) = policies.find(|own| own.conditions().any(|id| id == object.id)) else { continue };

@@ -129,6 +129,7 @@ impl DependencyCollector<'_> {
         for check in &table.checks {
             let own = Address::new(PG_CONSTRAINT, oids::of(check.id));
             self.over(own, table.read_by(&check.expr));
+            self.rows.add(own, Normal, columns(table, table.read_by(&check.expr)));
             self.named_in(own, TextKind::Expression, &check.expr);
         }
         for key in &table.foreign_keys {

@@ -138,6 +138,7 @@ mod tests {
                 rule_of: None,
                 extension: None,
                 is_bound: true,
+                properties: None,
             };
             Arc::new(object)
         };

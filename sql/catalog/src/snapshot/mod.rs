@@ -5,7 +5,7 @@ pub(crate) mod callees;
 
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
-use pg::{ObjectKind, authority::RoleNames};
+use pg::{ObjectKind, Operation, authority::RoleNames};
 use proto::Timestamp;
 
 use crate::{
@@ -559,7 +559,13 @@ impl CatalogSnapshot {
             if !seen.insert(id) {
                 continue;
             }
-            if self.computes_rows(id) {
+            // The executor reports a missing replica identity.
+            let is_refused = |table: &Table| {
+                [Operation::Update, Operation::Delete]
+                    .into_iter()
+                    .any(|own| self.check_replica_identity(table, own).is_err())
+            };
+            if self.computes_rows(id) || self.by_id(id).is_some_and(is_refused) {
                 return true;
             }
             let is_action = |action: Action| !matches!(action, Action::NoAction | Action::Restrict);

@@ -32,17 +32,12 @@ const KNOWN: [&str; 17] = [
 
 /// The tables that are always empty.
 const EMPTY: &[&str] = &[
-    "pg_event_trigger",
     "pg_foreign_data_wrapper",
     "pg_foreign_server",
     "pg_foreign_table",
     "pg_ident_file_mappings",
     "pg_parameter_acl",
     "pg_prepared_xacts",
-    "pg_publication",
-    "pg_publication_namespace",
-    "pg_publication_rel",
-    "pg_publication_tables",
     "pg_replication_origin",
     "pg_replication_origin_status",
     "pg_replication_slots",

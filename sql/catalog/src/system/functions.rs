@@ -98,7 +98,10 @@ const FUNCTIONS: &[(&str, Body)] = &[
         let address = Address { class, oid, column };
         match names.0.entity(address) {
             Some(_) => Ok(Datum::text(names.0.described(address))),
-            None => names.inquire(DESCRIBE_OBJECT, &a[1], a),
+            None => match super::object_address::described(&names.0, address)? {
+                Some(shown) => Ok(shown.map_or(Datum::Null, Datum::text)),
+                None => names.inquire(DESCRIBE_OBJECT, &a[1], a),
+            },
         }
     }),
     ("pg_function_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
@@ -129,6 +132,10 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_get_partkeydef", |names, a| {
         let key = names.table_of(&a[0]).and_then(|table| table.family.partitioned_by.as_ref());
         Ok(key.map_or(Datum::Null, |key| Datum::text(names.0.without_aliases(key))))
+    }),
+    ("pg_get_replica_identity_index", |names, a| {
+        let index = names.table_of(&a[0]).and_then(|table| table.replica_identity_index());
+        Ok(index.map_or(Datum::Null, |(oid, _)| Datum::Oid(oid)))
     }),
     ("pg_get_ruledef", FunctionCatalog::rule),
     ("pg_get_serial_sequence", |names, a| names.serial_sequence(&a[0], &a[1])),
@@ -162,7 +169,14 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_relation_filenode", |names, a| {
         Ok(names.table_of(&a[0]).map_or_else(|| a[0].clone(), |table| Datum::Oid(oids::of(table.storage_id))))
     }),
-    ("pg_relation_is_publishable", |_, _| Ok(Datum::Bool(false))),
+    ("pg_relation_is_publishable", |names, a| {
+        let exists = number(&a[0]).and_then(|oid| names.0.securable(oid)).is_some();
+        Ok(if exists {
+            Datum::Bool(names.table_of(&a[0]).is_some_and(|own| own.is_publishable()))
+        } else {
+            Datum::Null
+        })
+    }),
     ("pg_relation_is_updatable", |names, a| match names.table_of(&a[0]) {
         Some(table) => Ok(Datum::Int4(if table.family.materialized.is_none() { ALL_CHANGES } else { 0 })),
         None => names.inquire(RELATION_IS_UPDATABLE, &a[0], &[Datum::Oid(number(&a[0]).unwrap_or(0)), a[1].clone()]),

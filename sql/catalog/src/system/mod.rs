@@ -1,7 +1,7 @@
 //! pg_catalog and information_schema: PostgreSQL's system tables as views of the catalog snapshot.
 //!
 //! The columns are defined in `pg::relations`. The rows are built at execution time from the statement's snapshot.
-//! Tables for features that FlareDB lacks, such as publications, are empty, so that the queries of psql and drivers
+//! Tables for features that FlareDB lacks, such as subscriptions, are empty, so that the queries of psql and drivers
 //! still work. The system views are PostgreSQL's own queries over these tables (in the crate `pg`). For some views of
 //! server state, the crate `session` supplies the rows instead.
 //!
@@ -12,6 +12,7 @@ mod cache;
 pub mod exclusions;
 pub mod functions;
 pub mod indexes;
+pub mod object_address;
 pub mod opclasses;
 mod pg_attrdef;
 mod pg_attribute;
@@ -27,6 +28,7 @@ mod pg_default_acl;
 mod pg_depend;
 mod pg_description;
 mod pg_enum;
+mod pg_event_trigger;
 mod pg_extension;
 mod pg_index;
 mod pg_inherits;
@@ -34,9 +36,10 @@ mod pg_init_privs;
 mod pg_namespace;
 mod pg_partitioned_table;
 mod pg_policy;
+pub mod pg_publication;
 mod pg_rewrite;
 mod pg_sequence;
-mod pg_shdepend;
+pub mod pg_shdepend;
 mod pg_shdescription;
 mod pg_statistic_ext;
 mod pg_tablespace;
@@ -75,6 +78,7 @@ const TABLES: &[(&str, Rows)] = &[
     ("pg_depend", pg_depend::rows),
     ("pg_description", pg_description::rows),
     ("pg_enum", pg_enum::rows),
+    ("pg_event_trigger", pg_event_trigger::rows),
     ("pg_extension", pg_extension::rows),
     ("pg_index", pg_index::rows),
     ("pg_inherits", pg_inherits::rows),
@@ -82,9 +86,12 @@ const TABLES: &[(&str, Rows)] = &[
     ("pg_namespace", pg_namespace::rows),
     ("pg_partitioned_table", pg_partitioned_table::rows),
     ("pg_policy", pg_policy::rows),
+    ("pg_publication", pg_publication::rows),
+    ("pg_publication_namespace", pg_publication::schemas),
+    ("pg_publication_rel", pg_publication::relations),
+    ("pg_publication_tables", pg_publication::tables),
     ("pg_rewrite", pg_rewrite::rows),
     ("pg_sequence", pg_sequence::rows),
-    ("pg_shdepend", pg_shdepend::rows),
     ("pg_shdescription", pg_shdescription::rows),
     ("pg_statistic_ext", pg_statistic_ext::rows),
     ("pg_tablespace", pg_tablespace::rows),

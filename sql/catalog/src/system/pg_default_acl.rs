@@ -3,26 +3,35 @@
 use pg::Value;
 
 use super::{privileges, table::SystemTable};
-use crate::{CatalogSnapshot, access::Class, error::SqlResult, name::PG_CATALOG};
+use crate::{CatalogSnapshot, access::Class, error::SqlResult, name::PG_CATALOG, oids, protection::DefaultAcl};
 
+/// `pg_class.oid` of `pg_default_acl`.
+pub(super) const CLASS: u32 = 826;
 /// The oids of `pg_default_acl`'s rows begin here, below those of users' objects.
 const FIRST_DEFAULT: u32 = 900_000;
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let mut rows = Vec::new();
+/// Returns the default privileges of the snapshot's database, each with its oid and its schema.
+pub(super) fn entries(snapshot: &CatalogSnapshot) -> Vec<(u32, Option<String>, DefaultAcl)> {
+    let mut entries = Vec::new();
     for (place, protection) in snapshot.protected() {
         let schema = match place.class {
-            Class::Schema => place.oid,
-            _ if place == snapshot.own_database() => 0,
+            Class::Schema => Some(place.name),
+            _ if place == snapshot.own_database() => None,
             _ => continue,
         };
         for default in &protection.defaults {
-            let oids = [FIRST_DEFAULT + rows.len() as u32, default.role, schema].map(Value::Oid);
-            let objects = Value::Char(default.objects.bytes().next().unwrap_or_default());
-            rows.push(oids.into_iter().chain([objects, privileges::shown(snapshot, Some(&default.acl))]).collect());
+            entries.push((FIRST_DEFAULT + entries.len() as u32, schema.clone(), default.clone()));
         }
     }
+    entries
+}
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut table = SystemTable::of(PG_CATALOG, "pg_default_acl");
-    table.extend(rows);
+    for (oid, schema, default) in entries(snapshot) {
+        let ids = [oid, default.role, schema.map_or(0, |name| oids::schema_of(snapshot, &name))].map(Value::Oid);
+        let objects = Value::Char(default.objects.bytes().next().unwrap_or_default());
+        table.extend(vec![ids.into_iter().chain([objects, privileges::shown(snapshot, Some(&default.acl))]).collect()]);
+    }
     Ok(table)
 }

@@ -1,6 +1,11 @@
-//! `pg_shdepend`: the uses of roles as owners, grantees or targets of policies. Objects of other databases are omitted.
+//! `pg_shdepend`: the uses of roles as owners, grantees or targets of policies, in all databases.
 
-use super::table::{SystemTable, int4, oid, text};
+use std::sync::Arc;
+
+use super::{
+    pg_default_acl,
+    table::{SystemTable, int4, oid, text},
+};
 use crate::{Address, CatalogSnapshot, access::Class, error::SqlResult, name::PG_CATALOG, oids};
 
 /// `pg_class.oid` of `pg_authid`.
@@ -8,22 +13,33 @@ const PG_AUTHID: u32 = 1260;
 /// `pg_class.oid` of `pg_database`.
 const PG_DATABASE: u32 = 1262;
 
-pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+/// Builds the table from the catalogs of all databases. The first one also supplies the owners and privileges of the
+/// databases themselves.
+pub fn rows(databases: &[Arc<CatalogSnapshot>]) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_shdepend");
-    let mut push = |address: Address, role: u32, kind: &str| {
-        rows.push(&[
-            ("dbid", oid(if address.class == PG_DATABASE { 0 } else { snapshot.own_database().oid })),
-            ("classid", oid(address.class)),
-            ("objid", oid(address.oid)),
-            ("objsubid", int4(address.column as i32)),
-            ("refclassid", oid(PG_AUTHID)),
-            ("refobjid", oid(role)),
-            ("deptype", text(kind)),
-        ]);
-    };
+    for (at, snapshot) in databases.iter().enumerate() {
+        for (address, role, kind) in uses(snapshot)?.into_iter().filter(|(own, ..)| at == 0 || own.class != PG_DATABASE)
+        {
+            rows.push(&[
+                ("dbid", oid(if address.class == PG_DATABASE { 0 } else { snapshot.own_database().oid })),
+                ("classid", oid(address.class)),
+                ("objid", oid(address.oid)),
+                ("objsubid", int4(address.column as i32)),
+                ("refclassid", oid(PG_AUTHID)),
+                ("refobjid", oid(role)),
+                ("deptype", text(kind)),
+            ]);
+        }
+    }
+    Ok(rows)
+}
+
+/// Returns each object that uses a role, with the role and the letter of `deptype`.
+fn uses(snapshot: &CatalogSnapshot) -> SqlResult<Vec<(Address, u32, &'static str)>> {
     let roles = Vec::from_iter(
         snapshot.roles().iter().map(|role| role.oid).filter(|role| *role > crate::role::LAST_SYSTEM_OID),
     );
+    let mut uses = Vec::new();
     for (object, protection) in snapshot.protected() {
         let addresses = match object.class {
             Class::Database => vec![Address::new(PG_DATABASE, object.oid)],
@@ -36,12 +52,16 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             let granted = lists.filter(|(_, acl)| role != protection.owner && acl.mentions(role));
             let kinds = granted.map(|(column, _)| (*column, "a")).chain((role == protection.owner).then_some((0, "o")));
             for (column, kind) in kinds {
-                addresses.iter().for_each(|address| push(Address { column, ..*address }, role, kind));
+                uses.extend(addresses.iter().map(|address| (Address { column, ..*address }, role, kind)));
             }
-            for policy in protection.policies.iter().filter(|policy| policy.roles.contains(&role)) {
-                push(Address::new(pg::dependencies::PG_POLICY, oids::of(policy.id)), role, "r");
-            }
+            let policies = protection.policies.iter().filter(|policy| policy.roles.contains(&role));
+            uses.extend(policies.map(|own| (Address::new(pg::dependencies::PG_POLICY, oids::of(own.id)), role, "r")));
         }
     }
-    Ok(rows)
+    for (oid, _, default) in pg_default_acl::entries(snapshot) {
+        for role in roles.iter().copied().filter(|role| default.role == *role || default.acl.mentions(*role)) {
+            uses.push((Address::new(pg_default_acl::CLASS, oid), role, if default.role == role { "o" } else { "a" }));
+        }
+    }
+    Ok(uses)
 }

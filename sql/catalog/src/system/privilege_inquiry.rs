@@ -115,7 +115,7 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
             Some(has(catalog.held(role, &found)) || catalog.protection(&found).columns.keys().copied().any(has_column))
         }
         ("column", Datum::Text(name)) => {
-            let column = catalog.columns_of(&found).into_iter().find(|(_, known)| known == name.as_str());
+            let column = catalog.columns_with_privileges(&found).into_iter().find(|(_, known)| known == name.as_str());
             Some(has_column(column.ok_or_else(|| SqlError::undefined_column(name.as_str(), &found.name))?.0))
         }
         ("column", column) => {

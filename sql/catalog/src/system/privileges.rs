@@ -17,15 +17,17 @@ pub(super) const OF_PUBLIC: &str = "{pg_database_owner=UC/pg_database_owner,=U/p
 pub(super) const OF_SYSTEM_SCHEMAS: &str = "{postgres=UC/postgres,=U/postgres}";
 
 /// The system tables that list objects with an owner, each with the names of its owner column and its ACL column.
-const OWNED: [(&str, &str, &str); 12] = [
+const OWNED: &[(&str, &str, &str)] = &[
     ("pg_class", "relowner", "relacl"),
     ("pg_collation", "collowner", ""),
     ("pg_database", "datdba", "datacl"),
+    ("pg_event_trigger", "evtowner", ""),
     ("pg_extension", "extowner", ""),
     ("pg_language", "lanowner", "lanacl"),
     ("pg_namespace", "nspowner", "nspacl"),
     ("pg_operator", "oprowner", ""),
     ("pg_proc", "proowner", "proacl"),
+    ("pg_publication", "pubowner", ""),
     ("pg_statistic_ext", "stxowner", ""),
     ("pg_ts_config", "cfgowner", ""),
     ("pg_ts_dict", "dictowner", ""),

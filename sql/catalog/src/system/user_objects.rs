@@ -139,6 +139,9 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<V
         None => snapshot.objects().collect(),
     };
     let mut all = Vec::from_iter(holders.iter().filter_map(|note| read_note(snapshot, note)));
+    all.extend(holders.iter().filter_map(|own| {
+        Some(Description { subject: own.own_address()?, text: own.properties.as_ref()?.comment().to_owned() })
+    }));
     let says = |object: &&Object| object.statements.iter().any(|text| pg::definitions::is_comment(text));
     for group in groups(snapshot, holders.into_iter().filter(says))? {
         let is_own =

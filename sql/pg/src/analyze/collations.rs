@@ -214,8 +214,18 @@ impl AnalyzerCatalog {
             match self.user_collation(&name, facts) {
                 Ok(oid) => named.push(Address::new(PG_COLLATION, oid)),
                 Err(error) if drop.missing_ok && error.state() == SqlState::UNDEFINED_OBJECT => {
-                    let message = format!("collation \"{}\" does not exist, skipping", name.join("."));
-                    notices.push(Error::new(SqlState::SUCCESSFUL_COMPLETION, message).as_notice());
+                    let is_known = |schema: &&String| {
+                        matches!(schema.as_str(), "public" | "pg_catalog")
+                            || self.catalog().schema_by_name(schema).is_some()
+                    };
+                    notices.push(super::dependencies::skipping(&match name
+                        .iter()
+                        .nth_back(1)
+                        .filter(|own| !is_known(own))
+                    {
+                        Some(schema) => format!("schema \"{schema}\" does not exist"),
+                        None => format!("collation \"{}\" does not exist", name.join(".")),
+                    }));
                 }
                 Err(error) => return Err(error),
             }

@@ -22,6 +22,14 @@ pub use rupg_catalog::PG_COLLATION;
 
 /// `pg_class.oid` of `pg_policy`.
 pub const PG_POLICY: u32 = 3256;
+/// `pg_class.oid` of `pg_event_trigger`.
+pub const PG_EVENT_TRIGGER: u32 = 3466;
+/// `pg_class.oid` of `pg_publication`.
+pub const PG_PUBLICATION: u32 = 6104;
+/// `pg_class.oid` of `pg_publication_rel`.
+pub const PG_PUBLICATION_REL: u32 = 6106;
+/// `pg_class.oid` of `pg_publication_namespace`.
+pub const PG_PUBLICATION_NAMESPACE: u32 = 6237;
 
 /// Identifies an object or a column, like PostgreSQL's `ObjectAddress`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,6 +90,8 @@ pub struct DropStatement {
     /// The kind and the names of the dropped objects, if they are relations. [`AnalyzerCatalog::dropped_by`] resolves
     /// other objects.
     pub relations: Option<(Class, Vec<TableName>)>,
+    /// The kind and the names of the dropped objects, if they are publications or event triggers.
+    pub unqualified: Option<(Class, Vec<String>)>,
     /// True if IF EXISTS was given.
     pub if_exists: bool,
     /// True if CASCADE was given.
@@ -98,13 +108,21 @@ impl ParsedStatement {
         let class = classes.into_iter().find(|class| class.object_type() == drop.removeType);
         let name =
             |name: &Node| if let Node::List(parts) = name { Some(crate::parse::parsed::name_of(parts)) } else { None };
+        let unqualified =
+            [Class::Publication, Class::EventTrigger].into_iter().find(|own| own.object_type() == drop.removeType);
         Some(DropStatement {
+            unqualified: unqualified.map(|class| (class, crate::ddl::policy::words(&drop.objects))),
             relations: class.map(|class| (class, drop.objects.iter().flatten().filter_map(name).collect())),
             if_exists: drop.missing_ok,
             concurrently: drop.concurrent,
             cascade: drop.behavior == DropBehavior::DROP_CASCADE,
         })
     }
+}
+
+/// Returns the notice of IF EXISTS for the error `message`.
+pub(super) fn skipping(message: &str) -> Error {
+    Error::new(rupg_common::SqlState::SUCCESSFUL_COMPLETION, format!("{message}, skipping")).as_notice()
 }
 
 /// Returns the addresses of the user-defined objects whose ids `is_wanted` accepts. Omits objects that have an internal
@@ -184,7 +202,12 @@ impl AnalyzerCatalog {
             if let Node::DropStmt(one) = &mut one.node {
                 (one.objects, one.behavior) = (vec![name.clone()], DropBehavior::DROP_CASCADE);
             }
-            let mut said = after.run(&one, facts)?;
+            let mut said = match after.run(&one, facts) {
+                Err(error) if drop.missing_ok && error.state() == rupg_common::SqlState::UNDEFINED_SCHEMA => {
+                    vec![skipping(error.message())]
+                }
+                other => other?,
+            };
             let left = addresses(after.catalog(), |_| true);
             let is_schema = drop.removeType == ObjectType::OBJECT_SCHEMA;
             let gone = before.iter().filter(|old| !left.contains(old) && (old.class == PG_NAMESPACE) == is_schema);

@@ -16,6 +16,7 @@ pub mod objects;
 pub(crate) mod privileges;
 pub mod qualifiers;
 mod renamed_labels;
+mod row_filter;
 pub(crate) mod row_security;
 mod row_versions;
 pub mod securables;

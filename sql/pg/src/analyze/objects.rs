@@ -70,6 +70,22 @@ pub enum ObjectKind {
     /// A COMMENT ON something that has no `ObjectKind`, such as a table or a column. FlareDB stores such a comment as
     /// an object of its own.
     Note,
+    /// A publication. Its tables and schemas are separate objects.
+    Publication,
+    /// The membership of a table in a publication.
+    PublishedTable,
+    /// The membership of a schema's tables in a publication.
+    PublishedSchema,
+    /// An event trigger.
+    EventTrigger,
+}
+
+impl ObjectKind {
+    /// Returns false for the kinds that are stored as fields instead of SQL statements, and are unknown to the analyser.
+    pub fn has_sql_definition(self) -> bool {
+        use ObjectKind::{EventTrigger, Publication, PublishedSchema, PublishedTable};
+        !matches!(self, Publication | PublishedTable | PublishedSchema | EventTrigger)
+    }
 }
 
 /// The name and the dependencies of an object in the analyser catalog.

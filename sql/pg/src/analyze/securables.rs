@@ -85,6 +85,13 @@ impl AnalyzerCatalog {
         trigger.or_else(|| self.catalog().rules().find(|rule| room.contains(&rule.oid)).map(|rule| rule.relation))
     }
 
+    /// Returns true if the function with this object id can be the function of an event trigger.
+    pub fn returns_event_trigger(&self, id: u32) -> bool {
+        self.catalog()
+            .function(oids::oid_of_relation(id))
+            .is_some_and(|own| own.rettype == rupg_types::oid::EVENT_TRIGGER)
+    }
+
     /// `pg_language.oid` of the function with this object id; `None` for an aggregate.
     pub fn language_of(&self, id: u32) -> Option<u32> {
         self.catalog()

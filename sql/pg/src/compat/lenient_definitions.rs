@@ -24,6 +24,15 @@ pub(crate) fn check(node: &Node) -> Result<()> {
             }
             Ok(())
         }
+        Node::AlterFunctionStmt(alter) if alter.objtype == rupg_sql::nodes::ObjectType::OBJECT_PROCEDURE => {
+            let invalid =
+                options(&alter.actions).find(|own| !matches!(own.defname.as_deref(), Some("security" | "set")));
+            invalid.map_or(Ok(()), |option| {
+                let error =
+                    Error::new(SqlState::INVALID_FUNCTION_DEFINITION, "invalid attribute in procedure definition");
+                Err(error.with_position(usize::try_from(option.location).ok()))
+            })
+        }
         Node::AlterOperatorStmt(alter) => {
             let mut names = options(&alter.options).filter_map(|option| option.defname.as_deref());
             names.find(|name| matches!(*name, "commutator" | "negator" | "hashes" | "merges")).map_or(Ok(()), |name| {

@@ -44,10 +44,12 @@ pub enum Class {
     TextSearchConfiguration,
     TextSearchDictionary,
     LargeObject,
+    Publication,
+    EventTrigger,
 }
 
 /// Each class with its grammar object type and the command tag of its ALTER, in the order of `Class`.
-const CLASSES: [(Class, ObjectType, &str); 21] = [
+const CLASSES: &[(Class, ObjectType, &str)] = &[
     (Class::View, ObjectType::OBJECT_VIEW, "ALTER VIEW"),
     (Class::MaterializedView, ObjectType::OBJECT_MATVIEW, "ALTER MATERIALIZED VIEW"),
     (Class::Table, ObjectType::OBJECT_TABLE, "ALTER TABLE"),
@@ -69,6 +71,8 @@ const CLASSES: [(Class, ObjectType, &str); 21] = [
     (Class::TextSearchConfiguration, ObjectType::OBJECT_TSCONFIGURATION, "ALTER TEXT SEARCH CONFIGURATION"),
     (Class::TextSearchDictionary, ObjectType::OBJECT_TSDICTIONARY, "ALTER TEXT SEARCH DICTIONARY"),
     (Class::LargeObject, ObjectType::OBJECT_LARGEOBJECT, "ALTER LARGE OBJECT"),
+    (Class::Publication, ObjectType::OBJECT_PUBLICATION, "ALTER PUBLICATION"),
+    (Class::EventTrigger, ObjectType::OBJECT_EVENT_TRIGGER, "ALTER EVENT TRIGGER"),
 ];
 
 impl Class {
@@ -101,7 +105,7 @@ impl Class {
 pub enum ObjectName {
     /// The name of a table, view, index or sequence.
     Relation(TableName),
-    /// The unqualified name of a schema, a database or a language, or the oid of a large object.
+    /// The unqualified name of an object that is in no schema, such as a database, or the oid of a large object.
     Plain(String),
     /// A function, a type or an operator; [`crate::AnalyzerCatalog::find`] looks it up.
     Typed(TypedName),

@@ -10,15 +10,19 @@
 pub mod access;
 mod alter_table;
 mod column;
+mod command;
 pub mod comment;
 mod constraint;
 mod create_index;
 mod create_table;
 mod create_table_as;
 pub mod databases;
+mod event_trigger;
 mod expression;
 mod name;
 pub mod policy;
+mod publication;
+mod reference;
 pub mod role;
 mod sequence;
 mod source;
@@ -31,14 +35,18 @@ use rupg_sql::nodes::{DropBehavior, List, Node, ObjectType};
 pub use self::{
     alter_table::{AlterAction, AlterTable, ColumnAction, DetachMode, Hint, TriggerSelection},
     column::{ColumnDefinition, ColumnValue, IdentityClause},
+    command::{CommandSubject, DdlCommand},
     constraint::{CheckClause, Constraint, Deferral, ForeignKeyClause, KeyClause, ReferentialAction},
     create_index::{
         CreateIndex, ExclusionClause, IndexKey, collated_column, exclusion_definition, with_index_parameters,
     },
     create_table::{CommitAction, CreateTable, LikeClause},
     create_table_as::CreateTableAs,
+    event_trigger::{DdlEvent, EventTriggerAction, EventTriggerStatement},
     expression::{Expression, ExpressionForm},
     name::{RelationName, TypeName},
+    publication::{MemberList, PublicationAction, PublicationParameters, PublicationStatement, RowFilter, TableClause},
+    reference::ObjectReference,
     sequence::{AlterSequence, CreateSequence, SequenceOptions},
     storage::Parameter,
     tag::DropOfNothing,
@@ -223,7 +231,7 @@ mod tests {
         for (text, feature) in [
             ("create text search template t (lexize = f)", "CREATE TEXT SEARCH TEMPLATE"),
             ("drop /* table */ access method m", "DROP ACCESS METHOD"),
-            ("alter event trigger e rename to f", "ALTER EVENT TRIGGER"),
+            ("alter server e rename to f", "ALTER SERVER"),
             ("create or replace trusted language l handler h", "CREATE LANGUAGE"),
             ("alter table t disable rule r", "ALTER TABLE … DISABLE RULE"),
             ("create table t (a int, check (a > 0) not enforced)", "NOT ENFORCED"),

@@ -91,9 +91,14 @@ impl<'a> Source<'a> {
         tokens.first().zip(tokens.last()).map_or("", |(first, last)| &self.text[first.bytes.start..last.bytes.end])
     }
 
+    /// The number of bytes before a token.
+    pub fn offset(&self, at: usize) -> usize {
+        self.tokens.get(at).map_or(self.text.len(), |token| token.bytes.start)
+    }
+
     /// The number of characters before a token.
     pub fn characters_before(&self, at: usize) -> usize {
-        self.text[..self.tokens.get(at).map_or(self.text.len(), |token| token.bytes.start)].chars().count()
+        self.text[..self.offset(at)].chars().count()
     }
 }
 

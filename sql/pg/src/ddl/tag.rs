@@ -4,7 +4,11 @@ use rupg_common::Result;
 use rupg_sql::nodes::{Node, ObjectType as O, RenameStmt};
 
 use crate::{
-    ddl::policy::words,
+    ddl::{
+        policy::text,
+        reference::ObjectReference,
+        role::{RoleName, role_name},
+    },
     parse::parsed::{ParsedStatement, not_yet},
 };
 
@@ -47,20 +51,22 @@ const SUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_INDEX, tags!("INDEX")),
     (O::OBJECT_SEQUENCE, tags!("SEQUENCE")),
     (O::OBJECT_MATVIEW, tags!("MATERIALIZED VIEW")),
+    (O::OBJECT_EVENT_TRIGGER, tags!("EVENT TRIGGER")),
+    (O::OBJECT_LARGEOBJECT, tags!("LARGE OBJECT")),
+    (O::OBJECT_POLICY, tags!("POLICY")),
+    (O::OBJECT_PUBLICATION, tags!("PUBLICATION")),
 ];
 
 /// The kinds of objects whose DDL statements FlareDB rejects as unsupported (0A000), with their command tags.
 const UNSUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_ACCESS_METHOD, tags!("ACCESS METHOD")),
     (O::OBJECT_CONVERSION, tags!("CONVERSION")),
-    (O::OBJECT_EVENT_TRIGGER, tags!("EVENT TRIGGER")),
     (O::OBJECT_FDW, tags!("FOREIGN DATA WRAPPER")),
     (O::OBJECT_FOREIGN_SERVER, tags!("SERVER")),
     (O::OBJECT_FOREIGN_TABLE, tags!("FOREIGN TABLE")),
     (O::OBJECT_LANGUAGE, tags!("LANGUAGE")),
     (O::OBJECT_OPCLASS, tags!("OPERATOR CLASS")),
     (O::OBJECT_OPFAMILY, tags!("OPERATOR FAMILY")),
-    (O::OBJECT_PUBLICATION, tags!("PUBLICATION")),
     (O::OBJECT_SUBSCRIPTION, tags!("SUBSCRIPTION")),
     (O::OBJECT_TABLESPACE, tags!("TABLESPACE")),
     (O::OBJECT_TRANSFORM, tags!("TRANSFORM")),
@@ -69,15 +75,13 @@ const UNSUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_USER_MAPPING, tags!("USER MAPPING")),
 ];
 
-/// A DROP of a kind of object of which no database has any, because FlareDB cannot create them.
+/// A DROP of a kind of object that users cannot create, so that it can name only missing or built-in objects.
 #[derive(Clone, Debug)]
 pub struct DropOfNothing {
     /// The command tag.
     pub tag: &'static str,
-    /// The kind of object, as messages name it.
-    pub noun: &'static str,
-    /// The names of the objects.
-    pub names: Vec<String>,
+    /// The objects. For a user mapping they are its role and its server.
+    pub objects: Vec<ObjectReference>,
     /// True if IF EXISTS was given.
     pub if_exists: bool,
 }
@@ -85,24 +89,61 @@ pub struct DropOfNothing {
 impl DropOfNothing {
     /// Returns `None` for any other statement.
     pub fn of(parsed: &ParsedStatement) -> Option<Self> {
-        let (kind, names, if_exists) = match &parsed.node {
-            Node::DropStmt(drop) => (drop.removeType, words(&drop.objects), drop.missing_ok),
-            Node::DropSubscriptionStmt(drop) => {
-                (O::OBJECT_SUBSCRIPTION, vec![drop.subname.as_deref()?.to_owned()], drop.missing_ok)
+        let named = |kind: &str, name: String| ObjectReference::new(kind, vec![name]);
+        let (objects, if_exists) = match &parsed.node {
+            Node::DropStmt(drop) => {
+                let names = drop.objects.iter().flatten();
+                (names.filter_map(|name| ObjectReference::of(drop.removeType, name)).collect(), drop.missing_ok)
+            }
+            Node::DropSubscriptionStmt(drop) => (vec![named("subscription", text(&drop.subname))], drop.missing_ok),
+            Node::DropTableSpaceStmt(drop) => (vec![named("tablespace", text(&drop.tablespacename))], drop.missing_ok),
+            Node::DropUserMappingStmt(drop) => {
+                let role = match drop.user.as_deref().map(role_name) {
+                    Some(RoleName::Named(role)) if role != "public" => Some(named("role", role)),
+                    _ => None,
+                };
+                (role.into_iter().chain([named("server", text(&drop.servername))]).collect(), drop.missing_ok)
             }
             _ => return None,
         };
-        let noun = match kind {
-            O::OBJECT_EVENT_TRIGGER => "event trigger",
-            O::OBJECT_FDW => "foreign-data wrapper",
-            O::OBJECT_FOREIGN_SERVER => "server",
-            O::OBJECT_PUBLICATION => "publication",
-            O::OBJECT_SUBSCRIPTION => "subscription",
-            _ => return None,
-        };
+        let (_, kind) = verb_and_kind(&parsed.node)?;
         let (_, tags) = UNSUPPORTED.iter().find(|(known, _)| *known == kind)?;
-        Some(DropOfNothing { tag: tags[Verb::Drop as usize], noun, names, if_exists })
+        Some(DropOfNothing { tag: tags[Verb::Drop as usize], objects, if_exists })
     }
+}
+
+/// Returns true for the command tag of CREATE, ALTER or DROP of any kind of object.
+pub(super) fn is_known(tag: &str) -> bool {
+    SUPPORTED.iter().chain(UNSUPPORTED).any(|(_, tags)| tags.contains(&tag))
+}
+
+/// Returns the command tag of a statement that fires event triggers, and `None` for any other. Statements about
+/// cluster-wide objects and about event triggers fire none.
+pub(super) fn of_event(node: &Node) -> Option<&'static str> {
+    let tags = |kind: O| {
+        let has_events =
+            !matches!(kind, O::OBJECT_EVENT_TRIGGER | O::OBJECT_TABLESPACE | O::OBJECT_DATABASE | O::OBJECT_ROLE);
+        let known = SUPPORTED.iter().chain(UNSUPPORTED).find(|(known, _)| *known == kind);
+        has_events.then(|| known.map(|(_, tags)| tags))
+    };
+    let (verb, kind) = match node {
+        Node::CommentStmt(comment) => return tags(comment.objtype).map(|_| "COMMENT"),
+        Node::GrantStmt(grant) => return Some(if grant.is_grant { "GRANT" } else { "REVOKE" }),
+        Node::AlterDefaultPrivilegesStmt(_) => return Some("ALTER DEFAULT PRIVILEGES"),
+        Node::DropOwnedStmt(_) => return Some("DROP OWNED"),
+        Node::RefreshMatViewStmt(_) => return Some("REFRESH MATERIALIZED VIEW"),
+        Node::CreateTableAsStmt(create) if create.objtype == O::OBJECT_MATVIEW => (Verb::Create, create.objtype),
+        Node::CreateTableAsStmt(_) => return Some("CREATE TABLE AS"),
+        Node::CreateStmt(_) => (Verb::Create, O::OBJECT_TABLE),
+        Node::IndexStmt(_) => (Verb::Create, O::OBJECT_INDEX),
+        Node::CreateSeqStmt(_) => (Verb::Create, O::OBJECT_SEQUENCE),
+        Node::AlterSeqStmt(_) => (Verb::Alter, O::OBJECT_SEQUENCE),
+        Node::CreatePolicyStmt(_) => (Verb::Create, O::OBJECT_POLICY),
+        Node::AlterPolicyStmt(_) => (Verb::Alter, O::OBJECT_POLICY),
+        Node::AlterOwnerStmt(alter) => (Verb::Alter, alter.objectType),
+        other => verb_and_kind(other)?,
+    };
+    tags(kind).flatten().map(|tags| tags[verb as usize])
 }
 
 /// Returns the command tag of a DDL statement, or `None` for any other statement. Fails with 0A000 for DDL that FlareDB
@@ -136,7 +177,7 @@ pub(super) fn of_definition(node: &Node) -> Result<Option<&'static str>> {
     missing.map_or_else(|| Ok(tag(SUPPORTED)), |name| Err(not_yet(name)))
 }
 
-/// Returns the keywords for a kind of object that FlareDB lacks, such as `EVENT TRIGGER`.
+/// Returns the keywords for a kind of object that FlareDB lacks, such as `FOREIGN TABLE`.
 pub(super) fn missing_kind(kind: O) -> Option<&'static str> {
     UNSUPPORTED.iter().find(|(known, _)| *known == kind)?.1[Verb::Drop as usize].strip_prefix("DROP ")
 }

@@ -163,6 +163,10 @@ pub trait Host {
     fn call_scope(&self) -> &CallScope;
     /// Calls a function that the session implements. `types` are the argument types, and `gives` is the result type.
     fn call(&self, name: &str, types: &[u32], arguments: &[Value], gives: u32) -> Result<Value>;
+    /// Calls a function that the session implements and that returns records. Returns the fields of each record.
+    fn rows(&self, name: &str, _arguments: &[Value]) -> Result<Vec<Vec<Value>>> {
+        refused(&format!("the function {name}"))
+    }
 }
 
 /// The name under which [`Host::call`] is asked for the channel at a given place among those on which the session

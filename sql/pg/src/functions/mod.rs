@@ -13,6 +13,7 @@ pub(crate) mod json_rows;
 pub mod operators;
 pub mod overrides;
 pub mod partition_tree;
+pub(crate) mod record_functions;
 pub(crate) mod record_image;
 pub(crate) mod sizes;
 pub(crate) mod text_search;

@@ -26,7 +26,7 @@ use crate::{
         collations::Cases,
         information_schema, json_rows,
         json_rows::{FORMS, Signature},
-        partition_tree, sizes,
+        partition_tree, record_functions, sizes,
     },
     oids::OWN_FUNCTIONS,
     parse::{json_subscripts, number_syntax, regex_locale, walk},
@@ -48,6 +48,8 @@ enum Implementation {
     Session(fn(&[Value], &CallEnvironment<'_>) -> Result<Value>),
     /// Runs a set-returning FlareDB function that needs the client's session.
     SessionSet(fn(&[Value], &dyn Host) -> Result<Vec<Value>>),
+    /// One of the [`record_functions`], whose rows the session computes.
+    SessionRecords,
     /// Runs a set-returning FlareDB function that needs only its arguments.
     Set(fn(&[Value]) -> Result<Vec<Value>>),
     /// Runs a function that returns PostgreSQL 15's result where newer versions differ. If that function returns
@@ -208,6 +210,7 @@ fn replacement(function: u32) -> Option<Implementation> {
     own.or_else(|| FORMS.iter().find(|form| form.oid == function).map(|form| Implementation::JsonRows(*form)))
         .or_else(|| collations::runtime::body(function).map(Implementation::Called))
         .or_else(|| ILIKE.contains(&function).then_some(Implementation::Caseless))
+        .or_else(|| record_functions::OIDS.contains(&function).then_some(Implementation::SessionRecords))
         .or_else(|| {
             (bivariate::AGGREGATES.contains(&function) || bivariate::has_state(function))
                 .then_some(Implementation::Regression)
@@ -266,6 +269,7 @@ pub const SESSIONS: &[&str] = &[
     "pg_current_xact_id*",
     "pg_database_size",
     "pg_describe_object",
+    "pg_event_trigger_table_rewrite_*",
     "pg_export_snapshot",
     "pg_function_is_visible",
     "pg_get_constraintdef",
@@ -274,6 +278,7 @@ pub const SESSIONS: &[&str] = &[
     "pg_get_indexdef",
     "pg_get_partition_constraintdef",
     "pg_get_partkeydef",
+    "pg_get_replica_identity_index",
     "pg_get_ruledef",
     "pg_get_serial_sequence",
     "pg_get_statisticsobjdef*",
@@ -360,7 +365,7 @@ pub(crate) fn register() {
                 lang: HANDED_OUT,
                 name,
                 namespace,
-                ..*row
+                ..record_functions::signature(row)
             });
         }
         information_schema::rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
@@ -498,8 +503,10 @@ pub(crate) fn of_extension(function: u32) -> Option<&'static str> {
 /// Returns whether the function needs a session to run, rather than being a pure computation.
 pub(crate) fn asks(function: u32) -> bool {
     let run = replacement(original(function));
-    let is_asked = matches!(run, None | Some(Implementation::Session(_) | Implementation::SessionSet(_)))
-        && !information_schema::is_one(original(function));
+    let is_asked = matches!(
+        run,
+        None | Some(Implementation::Session(_) | Implementation::SessionSet(_) | Implementation::SessionRecords)
+    ) && !information_schema::is_one(original(function));
     (is_own(function) && is_asked) || of_extension(function).is_some()
 }
 
@@ -542,6 +549,7 @@ pub(crate) fn call(
         Some(Implementation::Regex) => return unchanged(),
         Some(Implementation::Set(run)) => return run(arguments),
         Some(Implementation::SessionSet(run)) => return run(arguments, around.host),
+        Some(Implementation::SessionRecords) => return record_functions::call(oid, arguments, around.host),
         Some(Implementation::JsonRows(form)) => return json_rows::rows(form, call, arguments, around.env),
         Some(Implementation::Pg15(run)) => run(arguments)?.map_or_else(newer, Ok)?,
         Some(Implementation::Sized(estimate)) => {
@@ -574,6 +582,7 @@ fn value(function: u32, arguments: &[Value], around: &CallEnvironment<'_>) -> Re
         Implementation::Session(run) => run(arguments, around),
         Implementation::Set(_)
         | Implementation::SessionSet(_)
+        | Implementation::SessionRecords
         | Implementation::Pg15(_)
         | Implementation::Amended(_)
         | Implementation::Caseless

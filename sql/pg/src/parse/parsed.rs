@@ -167,6 +167,11 @@ impl ParsedStatement {
         }
     }
 
+    /// Returns true for the CREATE of a row-level trigger with a transition table.
+    pub fn has_row_transition_table(&self) -> bool {
+        matches!(&self.node, Node::CreateTrigStmt(create) if create.row && !create.transitionRels.is_empty())
+    }
+
     /// The relation that CREATE OR REPLACE VIEW or an ALTER names.
     pub fn altered_relation(&self) -> Option<(Option<String>, String)> {
         let relation = match &self.node {

@@ -270,6 +270,11 @@ pub(crate) fn validate(function: &Function, env: &dyn BodyEnv) -> Result<Vec<Err
             Error::new(SqlState::INVALID_FUNCTION_DEFINITION, "trigger functions cannot have declared arguments");
         return Err(error.with_hint(hint).with_context(line));
     }
+    if function.rettype == oid::EVENT_TRIGGER && !function.argtypes.is_empty() {
+        let line = format!("compilation of PL/pgSQL function \"{}\" near line 1", function.name);
+        let message = "event trigger functions cannot have declared arguments";
+        return Err(Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message).with_context(line));
+    }
     let example = |of: u32| match of {
         oid::ANYARRAY | oid::ANYCOMPATIBLEARRAY => oid::INT4_ARRAY,
         oid::ANYRANGE | oid::ANYCOMPATIBLERANGE => INT4_RANGE,

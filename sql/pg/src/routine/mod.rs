@@ -25,6 +25,7 @@ use self::{frame::Frame, stack::StackGuard};
 use crate::{
     AnalyzerCatalog, CallScope, Host, Rows, SessionSnapshot,
     compat::{call_types, column_definitions, pg15},
+    ddl::DdlEvent,
     extensions,
     functions::trigger_functions::TriggerCall,
     oids::{INLINE_CODE, PLPGSQL, SQL, object_of},
@@ -36,6 +37,14 @@ impl<'a> Runtime<'a> {
     /// Creates the runtime for a statement or a stored expression that was analysed with `names`.
     pub fn new(facts: &'a SessionSnapshot, names: &Arc<AnalyzerCatalog>, host: &'a dyn Host) -> Self {
         Runtime::running(facts, names, host).calling(&UserFunctions)
+    }
+
+    /// Runs the function with this oid as an event trigger of the command `tag`. Fails if the function does.
+    pub fn call_event_trigger(&self, function: u32, event: DdlEvent, tag: &str) -> Result<()> {
+        let function = definition(self, function)?;
+        let scope = self.call_scope().of_function(function.volatile == b'v', false);
+        let call = || plpgsql::event_trigger(&Frame::new(self, &scope, None)?, function, [event.name(), tag]);
+        with_settings(self, function, call).map_err(pg15::worded)
     }
 
     /// Creates a runtime for handling values of one type outside a statement.

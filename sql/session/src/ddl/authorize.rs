@@ -48,6 +48,9 @@ pub fn statement(catalog: &CatalogSnapshot, statement: &Ddl) -> SqlResult<()> {
                 .iter()
                 .flat_map(|column| &column.type_name)
                 .try_for_each(|name| column_type(catalog, name))?;
+            let named =
+                |name: &RelationName| TypeName::Named { name: name.clone(), modifiers: Vec::new(), is_array: false };
+            create.of_type.iter().try_for_each(|name| column_type(catalog, &named(name)))?;
             references(catalog, &create.constraints)
         }
         Ddl::CreateIndex(create) => owner(catalog, Class::Table, &create.table),

@@ -69,6 +69,7 @@ pub fn put(pending: &mut PendingDdl, id: u32, (subject, holder): (Address, Secur
         others: numbers.into_iter().chain([text]).collect(),
         rule_of: None,
         is_bound: false,
+        properties: None,
         extension: None,
     }));
     Ok(())

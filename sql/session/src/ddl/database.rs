@@ -62,6 +62,7 @@ pub async fn run(
                 others: marks(gateway, *is_template).await?,
                 rule_of: None,
                 is_bound: false,
+                properties: None,
                 extension: None,
             }));
             pending.protect(

@@ -14,10 +14,11 @@ use catalog::{
     descriptor::PUBLIC_SCHEMA,
     error::{Severity, SqlError, SqlResult, SqlState},
     protection::Protection,
-    system::oids,
+    system::{object_address, oids},
 };
 use pg::{
     ObjectKind, TableName,
+    ddl::DropOfNothing,
     dependencies::{PG_CONSTRAINT, PG_OPERATOR},
     oids::object_of,
 };
@@ -50,6 +51,13 @@ impl Request {
                 let found = extension::resolve(catalog, &name).and_then(|(found, _)| catalog.addresses(found.id));
                 request.add(found, said.if_exists)?;
             }
+        } else if let Some((class, names)) = &said.unqualified {
+            for name in names {
+                request.add(
+                    catalog.unqualified(*class, name).and_then(|found| catalog.addresses(found.id)),
+                    said.if_exists,
+                )?;
+            }
         } else if let Some((class, names)) = &said.relations {
             if said.concurrently {
                 check_concurrent(catalog, names, said.cascade)?;
@@ -74,7 +82,7 @@ impl Request {
     pub(super) fn add(&mut self, found: SqlResult<Vec<Address>>, if_exists: bool) -> SqlResult<()> {
         match found {
             Ok(found) => self.named.extend(found),
-            Err(error) if if_exists && error.message.ends_with("does not exist") => {
+            Err(error) if if_exists && is_missing(&error) => {
                 self.skipped.push(SqlError::notice(
                     Severity::Notice,
                     SqlState::SUCCESS,
@@ -85,6 +93,51 @@ impl Request {
         }
         Ok(())
     }
+}
+
+/// Returns true for the error that an object or its schema does not exist.
+fn is_missing(error: &SqlError) -> bool {
+    use SqlState as S;
+    [S::UNDEFINED_OBJECT, S::UNDEFINED_TABLE, S::UNDEFINED_COLUMN, S::INVALID_SCHEMA_NAME].contains(&error.sqlstate)
+}
+
+/// Runs the DROP of a kind of object that users cannot create, and returns the notices of IF EXISTS. Fails with 0A000
+/// for a built-in object.
+pub fn of_nothing(catalog: &Arc<CatalogSnapshot>, statement: &DropOfNothing) -> SqlResult<Vec<SqlError>> {
+    let mut request = Request::default();
+    for object in &statement.objects {
+        let found = match (object.kind.as_str(), object.names.split_last()) {
+            ("foreign table", Some((name, above))) => foreign_table(catalog, &(above.last().cloned(), name.clone())),
+            (kind, _) => match object_address::resolve(catalog, object) {
+                Ok(_) if kind == "role" => continue,
+                Ok(_) => Err(SqlError::unsupported(format!("{} of a built-in object", statement.tag))),
+                Err(error) => Err(error),
+            },
+        };
+        request.add(found, statement.if_exists)?;
+        if object.kind == "role" {
+            break;
+        }
+    }
+    Ok(request.skipped)
+}
+
+/// Fails with the error for the name of a foreign table, of which there are none.
+fn foreign_table(catalog: &CatalogSnapshot, name: &TableName) -> SqlResult<Vec<Address>> {
+    name.0.iter().try_for_each(|schema| catalog.securable_schema(schema).map(|_| ()))?;
+    Err(match catalog.securable_relation(name) {
+        Ok(found) => wrong_kind(&found, "a foreign table"),
+        Err(_) => SqlError::new(SqlState::UNDEFINED_OBJECT, format!("foreign table \"{}\" does not exist", name.1)),
+    })
+}
+
+fn with_article(class: Class) -> String {
+    format!("{} {}", if class == Class::Index { "an" } else { "a" }, class.noun())
+}
+
+fn wrong_kind(found: &Securable, wanted: &str) -> SqlError {
+    let hint = format!("Use DROP {} to remove {}.", found.class.noun().to_uppercase(), with_article(found.class));
+    SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {wanted}", found.name)).with_hint(hint)
 }
 
 /// Resolves the name of a relation of this class. Fails with 3F000 for an unknown schema, 42P01 or (for an index) 42704
@@ -101,11 +154,8 @@ fn relation(catalog: &CatalogSnapshot, class: Class, name: &TableName) -> SqlRes
         let state = if class == Class::Index { SqlState::UNDEFINED_OBJECT } else { SqlState::UNDEFINED_TABLE };
         Err(SqlError::new(state, format!("{} \"{}\" does not exist", class.noun(), name.1)))
     })?;
-    let one = |class: Class| format!("{} {}", if class == Class::Index { "an" } else { "a" }, class.noun());
     if found.class != class {
-        let hint = format!("Use DROP {} to remove {}.", found.class.noun().to_uppercase(), one(found.class));
-        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {}", found.name, one(class)))
-            .with_hint(hint));
+        return Err(wrong_kind(&found, &with_article(class)));
     }
     if found.is_builtin() {
         return Err(denied(format!("permission denied: \"{}\" is a system catalog", found.name)));

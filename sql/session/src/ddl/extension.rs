@@ -132,6 +132,7 @@ async fn create(
         rule_of: None,
         extension: None,
         is_bound: false,
+        properties: None,
     };
     add_members(pending, &object, (id + 1, &statements), facts)?;
     pending.put_object(Arc::new(object));

@@ -42,6 +42,9 @@ pub fn resolve(
         },
         ObjectName::Plain(name) if class == Class::Database => Securable::database(&catalog.database(name)?),
         ObjectName::Plain(name) if class == Class::Language => Securable::language(name)?,
+        ObjectName::Plain(name) if matches!(class, Class::Publication | Class::EventTrigger) => {
+            return Ok(Vec::from_iter(Securable::object(catalog.unqualified(class, name)?)));
+        }
         ObjectName::Plain(name) => catalog.securable_schema(name)?,
         ObjectName::Typed(name) => {
             let oid = analyzer_catalog::of(&name.statement, catalog)?.find(class, name, facts)?;
@@ -235,7 +238,7 @@ impl<'a> GrantExecution<'a> {
         if wanted.columns.is_empty() && protection.columns.is_empty() {
             return Ok(changed);
         }
-        let all = self.catalog.columns_of(object);
+        let all = self.catalog.columns_with_privileges(object);
         let implied = if self.change.grants { 0 } else { wanted.whole.unwrap_or(Privileges::MAX) & acl::OF_COLUMNS };
         let granted = all.iter().filter(|(number, _)| implied != 0 && protection.columns.contains_key(number));
         changed.extend(granted.map(|(number, name)| (*number, (name.clone(), implied))));
@@ -295,6 +298,7 @@ fn default_letter(class: Class) -> &'static str {
         Class::Function | Class::Procedure | Class::Routine | Class::Aggregate => "f",
         Class::Type | Class::Domain => "T",
         Class::Schema => "n",
+        Class::Publication | Class::EventTrigger => "",
         Class::Index | Class::Operator | Class::Extension | Class::Language | Class::Database => "",
         Class::Collation => "",
     }

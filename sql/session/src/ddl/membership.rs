@@ -12,7 +12,11 @@ use pg::MembershipChange;
 /// the privilege, and with 0LP01 if the memberships would form a cycle.
 pub fn change(catalog: &CatalogSnapshot, roles: &mut Roles, change: &MembershipChange) -> SqlResult<Vec<SqlError>> {
     let (actor, mut notices) = (catalog.searched().actor, Vec::new());
-    let grantor = change.grantor.as_ref().map_or(Ok(actor.user), |name| roles::oid_of(roles, actor, name))?;
+    let grantor = change
+        .grantor
+        .as_ref()
+        .filter(|_| change.grants)
+        .map_or(Ok(actor.user), |name| roles::oid_of(roles, actor, name))?;
     let members =
         change.members.iter().map(|name| roles::oid_of(roles, actor, name)).collect::<SqlResult<Vec<u32>>>()?;
     for name in change.roles.iter().filter(|_| !members.is_empty()) {

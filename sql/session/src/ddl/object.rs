@@ -87,6 +87,7 @@ pub async fn define(
     if generated.is_some_and(|made| made.tables.iter().any(is_temporary) && !made.schema.starts_with(TEMPORARY)) {
         return Err(SqlError::unsupported("a permanent object that belongs to a temporary table"));
     }
+    check_transition_table(&pending.catalog, &parsed)?;
     authorize::definition(&pending.catalog, &defined, (id, &names))?;
     defined.changed.iter().chain([&id]).try_for_each(|view| names.check_view_collations(*view, &before, facts))?;
     if let Some((schema, name)) = renamed_schema(&pending.catalog, &defined, &names) {
@@ -114,6 +115,17 @@ pub async fn define(
         None => notice(message),
     };
     Ok(defined.notices.into_iter().map(located).filter(|notice| !notice.message.is_empty()).collect())
+}
+
+/// Fails with 0A000 for a row-level trigger with a transition table on an inheritance child.
+fn check_transition_table(catalog: &CatalogSnapshot, parsed: &pg::ParsedStatement) -> SqlResult<()> {
+    let name = parsed.triggered_table().filter(|_| parsed.has_row_transition_table());
+    let table = name.and_then(|(schema, name)| catalog.resolve(schema.as_deref(), &name).ok());
+    let message = "ROW triggers with transition tables are not supported on inheritance children";
+    match table.is_some_and(|table| !table.family.parents.is_empty()) {
+        true => Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)),
+        false => Ok(()),
+    }
 }
 
 /// Fails if an object cannot be rebuilt from its stored SQL, which would break every statement that names it.

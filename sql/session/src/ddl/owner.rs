@@ -44,7 +44,8 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
     }
     for object in changed {
         let old = before.securable(object.oid).filter(|_| object != public);
-        if old.as_ref().is_none_or(|old| (&old.schema, &old.name) != (&object.schema, &object.name)) {
+        let is_renamed = |old: &Securable| (&old.schema, &old.name) != (&object.schema, &object.name);
+        if old.as_ref().is_none_or(|old| is_renamed(old) && object.class != Class::Publication) {
             check_create(&now, &object, now.user())?;
         }
         let table = table_of_sequence(&now, &object);
@@ -86,7 +87,9 @@ fn forget_dropped(pending: &mut PendingDdl) {
             pending.put_protection((scope, oid), None);
         } else if let Some(table) = id_of(oid).and_then(|id| now.by_id(id)).filter(|_| has_parts) {
             let mut protection = Protection::clone(protection);
-            protection.columns.retain(|number, _| table.visible().any(|(_, column)| column.id == *number));
+            protection.columns.retain(|number, _| {
+                number.cast_signed() < 0 || table.visible().any(|(_, column)| column.id == *number)
+            });
             pending.protect(&Securable::table(table), protection);
         }
     }
@@ -167,7 +170,9 @@ fn transfer(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult<
     if object.class == Class::Database && !catalog.roles().may_create_databases(catalog.user()) {
         return Err(denied("permission denied to change owner of database"));
     }
-    check_create(&catalog, object, if object.schema.is_some() { to } else { catalog.user() })?;
+    let is_of_new_owner = object.schema.is_some() || object.class == Class::Publication;
+    check_create(&catalog, object, if is_of_new_owner { to } else { catalog.user() })?;
+    check_superuser_owner(&catalog, object, to)?;
     let sequences = id_of(object.oid).map(|table| pending.owned_sequences(table)).unwrap_or_default();
     for object in sequences.iter().map(|sequence| Securable::sequence(sequence)).chain([object.clone()]) {
         let mut protection = Protection::clone(&catalog.protection(&object));
@@ -176,6 +181,22 @@ fn transfer(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult<
         pending.protect(&object, protection);
     }
     Ok(())
+}
+
+/// Fails with 42501 if only a superuser may own the object, and the role `to` is none. A superuser may give a
+/// publication to anybody.
+fn check_superuser_owner(catalog: &CatalogSnapshot, object: &Securable, to: u32) -> SqlResult<()> {
+    let Some(own) = object_of(object.oid).and_then(|id| catalog.object(id)) else { return Ok(()) };
+    let kind = match own.publication() {
+        _ if catalog.roles().is_superuser(to) => return Ok(()),
+        None if object.class == Class::EventTrigger => "an event trigger",
+        _ if catalog.is_superuser() => return Ok(()),
+        Some(publication) if publication.all_tables => "a FOR ALL TABLES publication",
+        Some(_) if catalog.listed_schemas(own.id).next().is_some() => "a FOR TABLES IN SCHEMA publication",
+        _ => return Ok(()),
+    };
+    Err(denied(format!("permission denied to change owner of {} \"{}\"", object.class.noun(), object.name))
+        .with_hint(format!("The owner of {kind} must be a superuser.")))
 }
 
 /// Returns what `role` owns, for DROP OWNED and REASSIGN OWNED: databases, and objects of the current database. Omits
@@ -233,7 +254,7 @@ pub fn dependents(catalog: &CatalogSnapshot, role: u32) -> Vec<String> {
             lines.extend(
                 protection.acl.iter().filter(|acl| acl.mentions(role)).map(|_| format!("privileges for {shown}")),
             );
-            let columns = catalog.columns_of(object).into_iter();
+            let columns = catalog.columns_with_privileges(object).into_iter();
             let columns =
                 columns.filter(|(number, _)| protection.columns.get(number).is_some_and(|acl| acl.mentions(role)));
             lines.extend(columns.map(|(_, column)| format!("privileges for column {column} of {shown}")));
@@ -241,13 +262,9 @@ pub fn dependents(catalog: &CatalogSnapshot, role: u32) -> Vec<String> {
         let policies = protection.policies.iter().filter(|policy| policy.roles.contains(&role));
         lines.extend(policies.map(|policy| format!("target of policy {} on {shown}", policy.name)));
         for default in protection.defaults.iter().filter(|default| default.role == role || default.acl.mentions(role)) {
-            let nouns = [("r", "relations"), ("S", "sequences"), ("f", "functions"), ("T", "types")];
-            let objects =
-                nouns.iter().find(|(letter, _)| *letter == default.objects).map_or("schemas", |(_, noun)| noun);
             let how = if default.role == role { "owner of" } else { "privileges for" };
-            let place = if *object == catalog.own_database() { String::new() } else { format!(" in {shown}") };
-            let creator = catalog.roles().name_of(default.role);
-            lines.push(format!("{how} default privileges on new {objects} belonging to role {creator}{place}"));
+            let schema = Some(object.name.as_str()).filter(|_| object.class == Class::Schema);
+            lines.push(format!("{how} {}", default.described(catalog.roles(), schema)));
         }
     }
     for database in catalog.databases().filter(|database| database.id != catalog.searched().database) {

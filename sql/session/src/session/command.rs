@@ -29,8 +29,8 @@ use super::{
 use crate::{
     ddl::{
         self, PendingDdl, alter_table, authorize, comment, constraint::DdlTransaction, database, domain, drop::Request,
-        foreign_key, locks, materialized, object, owner, partition, policy, rewrite::LateLock, role, sequence,
-        stored_type::AlterStoredType, truncate,
+        foreign_key, locks, materialized, object, owner, partition, policy, publication, rewrite::LateLock, role,
+        sequence, stored_type::AlterStoredType, truncate,
     },
     field::Field,
     notification::Change,
@@ -54,6 +54,8 @@ pub(super) enum SchemaStatement<'a> {
     Materialized(&'a materialized::Change<'a>),
     Database(&'a pg::DatabaseStatement),
     Access(&'a AccessChange),
+    Publication(&'a pg::ddl::PublicationStatement),
+    EventTrigger(&'a pg::ddl::EventTriggerStatement),
     /// A DROP of entities that are already resolved and authorized.
     Drop(&'a Request),
 }
@@ -74,12 +76,13 @@ impl SchemaStatement<'_> {
             Self::Database(statement) => authorize::database(catalog, statement),
             // These statements check privileges themselves, as they resolve each object.
             Self::Define(..) | Self::Role(_) | Self::Access(_) | Self::Drop(_) => Ok(()),
+            Self::Publication(_) | Self::EventTrigger(_) => Ok(()),
         }
     }
 }
 
 /// Maximum retries of a schema change after a conflict with another one.
-const MAX_DDL_RETRIES: u32 = 50;
+pub(super) const MAX_DDL_RETRIES: u32 = 50;
 
 impl Session {
     /// Runs a command. `single` means that it is alone in its message and outside of a transaction. The futures of rare
@@ -419,21 +422,24 @@ impl Session {
                 Ok(tag) => return Ok(RunningStatement::done(tag)),
                 Err(error) if single && error.is_retryable() && retries < MAX_DDL_RETRIES => {
                     retries += 1;
-                    self.gateway.count_retry();
-                    self.rollback();
-                    // Pause so that this node can learn of the conflicting schema change. An immediate retry would
-                    // conflict again.
-                    let clock = Arc::clone(&self.gateway.config().clock);
-                    let pause = std::time::Duration::from_millis(10);
-                    super::run::guarded(self, async {
-                        clock.sleep(pause).await;
-                        Ok(())
-                    })
-                    .await?;
+                    self.prepare_retry().await?;
                 }
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Rolls back a schema change that has had a conflict, and pauses so that this node can learn of the other change.
+    /// An immediate retry would conflict again.
+    pub(super) async fn prepare_retry(&mut self) -> SqlResult<()> {
+        self.gateway.count_retry();
+        self.rollback();
+        let clock = Arc::clone(&self.gateway.config().clock);
+        let pause = async {
+            clock.sleep(std::time::Duration::from_millis(10)).await;
+            Ok(())
+        };
+        self.guard().run(pause).await
     }
 
     /// Takes the table locks that a schema change needs.
@@ -452,6 +458,9 @@ impl Session {
                 };
                 self.lock_for("a policy", table).await?;
             }
+            SchemaStatement::Publication(statement) => {
+                self.lock_for(statement.tag(), |catalog| publication::locks(statement, catalog)).await?;
+            }
             SchemaStatement::Drop(request) => self.lock_for("DROP", |catalog| locks::of_drop(request, catalog)).await?,
             SchemaStatement::Define(sql, tag) if tag.starts_with("DROP") => {
                 let tables = |catalog: &CatalogSnapshot| {
@@ -464,6 +473,7 @@ impl Session {
             }
             SchemaStatement::Define(..)
             | SchemaStatement::Access(_)
+            | SchemaStatement::EventTrigger(_)
             | SchemaStatement::Role(_)
             | SchemaStatement::Database(_) => {}
         }
@@ -498,6 +508,8 @@ impl Session {
         let command = match statement {
             SchemaStatement::Ddl(ddl, _) => ddl.tag(),
             SchemaStatement::Define(_, tag) => tag,
+            SchemaStatement::Publication(statement) => statement.tag(),
+            SchemaStatement::EventTrigger(statement) => statement.tag(),
             _ => "a schema change",
         };
         self.admit_write(command, false)?;
@@ -572,6 +584,7 @@ impl Session {
         ddl::row_type::settle(&before, &mut pending)?;
         foreign_key::settle(&before, &mut pending)?;
         comment::settle(&before, &mut pending);
+        publication::settle(&before, &mut pending)?;
         let features = ddl::cluster_version::gated_features(&before, &pending);
         self.gateway.check_cluster_version(&features).boxed().await?;
         crate::ddl::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
@@ -654,15 +667,9 @@ impl Session {
             }
             SchemaStatement::Define(sql, tag) => return self.define(pending, sql, tag).await.map(|()| tag),
             SchemaStatement::Access(change) => return self.change_access(pending, change).await,
-            SchemaStatement::Role(statement) => {
-                let is_privileged = super::settings::needs_superuser;
-                let done =
-                    role::run(gateway.client(), pending, statement, &self.settings.format, is_privileged).await?;
-                if let pg::RoleStatement::Drop { roles, .. } = statement {
-                    self.check_roles_without_large_objects(roles).await?;
-                }
-                done
-            }
+            SchemaStatement::Publication(own) => (own.tag(), publication::run(&gateway, pending, own).await?),
+            SchemaStatement::EventTrigger(own) => return ddl::event_trigger::run(&gateway, pending, own).await,
+            SchemaStatement::Role(statement) => self.change_roles(pending, statement).await?,
             SchemaStatement::Database(statement) => {
                 let all = self.catalog.current();
                 ("DATABASE", database::run(&gateway, pending, statement, &all).await?)
@@ -678,6 +685,22 @@ impl Session {
         };
         self.notices.extend(notices);
         Ok(tag)
+    }
+
+    /// Runs a statement about roles, adding its changes to `pending`. Returns the command tag and the notices.
+    async fn change_roles(
+        &mut self,
+        pending: &mut PendingDdl,
+        statement: &pg::RoleStatement,
+    ) -> SqlResult<(&'static str, Vec<SqlError>)> {
+        let hashes_by_md5 = self.settings.show("password_encryption")? == "md5";
+        let (gateway, settings) =
+            (Arc::clone(&self.gateway), role::RoleSettings { format: &self.settings.format, hashes_by_md5 });
+        let done = role::run(gateway.client(), pending, statement, settings, super::settings::needs_superuser).await?;
+        if let pg::RoleStatement::Drop { roles, .. } = statement {
+            self.check_roles_without_large_objects(roles).await?;
+        }
+        Ok(done)
     }
 
     /// Runs DDL for views, types, functions and the like, adding its catalog changes to `pending`.
@@ -733,9 +756,18 @@ impl Session {
             Ddl::CreateSequence(create) => Some(pending.catalog.creation_schema(&create.name, create.temporary)?),
             _ => None,
         };
-        self.has_temporary |= schema.is_some_and(|schema| schema == self.temporary_schema());
+        if schema.is_some_and(|schema| schema == self.temporary_schema()) {
+            self.check_unrestricted("create temporary table")?;
+            self.has_temporary = true;
+        }
         let (gateway, facts) = (&Arc::clone(&self.gateway), Arc::clone(&pending.facts));
-        let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
+        let evaluator = match statement {
+            Ddl::CreateIndex(create) if let Ok(table) = pending.catalog.relation(&create.table) => {
+                SessionEvaluator::for_indexes(self, table)
+            }
+            _ => SessionEvaluator::new(self),
+        };
+        let transaction = &DdlTransaction { evaluator: &evaluator, ..transaction };
         let place = partition::DdlScope { gateway, transaction, facts: &facts };
         match statement {
             Ddl::CreateTable(create) => Box::pin(partition::create(place, pending, create)).await,

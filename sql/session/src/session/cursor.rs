@@ -61,6 +61,9 @@ impl Session {
             let message = "DECLARE CURSOR can only be used in transaction blocks";
             return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
         }
+        if cursor.hold {
+            self.check_unrestricted("create a cursor WITH HOLD")?;
+        }
         self.check_new_cursor(&cursor.name)?;
         // Force the executor. A key plan (direct key accesses) cannot scroll, nor lock rows only as they are fetched.
         let command = if matches!(declare.query, Command::Sql(_)) { Command::Rows } else { declare.query.clone() };
@@ -112,8 +115,8 @@ impl Session {
     /// Generates an unused name for an unnamed cursor.
     pub(super) fn new_cursor_name(&mut self) -> String {
         loop {
-            self.transaction.unnamed_cursors += 1;
-            let name = format!("<unnamed portal {}>", self.transaction.unnamed_cursors);
+            self.transaction.routines.unnamed_cursors += 1;
+            let name = format!("<unnamed portal {}>", self.transaction.routines.unnamed_cursors);
             if !self.portals.contains_key(&name) {
                 return name;
             }

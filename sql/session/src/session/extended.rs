@@ -126,7 +126,7 @@ impl Session {
         let plan =
             self.gateway.planner().plan(&sql, &command, &catalog, PlanOptions { declared: &declared, facts: &facts });
         // In a failed transaction, 25P02 takes precedence over any planning error.
-        if !plan.as_ref().is_ok_and(StatementPlan::ends_transaction) {
+        if !plan.as_ref().is_ok_and(|plan| plan.ends_transaction() || matches!(plan.kind, PlanKind::Empty)) {
             self.transaction.check()?;
         }
         let mut plan = plan?;

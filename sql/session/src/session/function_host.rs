@@ -164,6 +164,10 @@ impl pg::Host for SessionHost<'_> {
         self.scope.call
     }
 
+    fn rows(&self, name: &str, arguments: &[Value]) -> pg::Result<pg::Rows> {
+        self.records(name, arguments).map_err(outside)
+    }
+
     fn call(&self, name: &str, types: &[u32], arguments: &[Value], gives: u32) -> pg::Result<Value> {
         if name == pg::CURRENT_OF {
             return self.current_of(arguments).map_err(outside);

@@ -201,6 +201,20 @@ impl Session {
         Ok(depth)
     }
 
+    /// Begins a security-restricted operation, in which the code of a table's owner runs as that owner whoever has
+    /// asked for it. Returns the depth to pass to [`Session::leave_frames`].
+    pub(super) fn enter_restricted(&mut self, owner: u32) -> SqlResult<usize> {
+        self.enter_frame(&[], Some(owner)).inspect(|_| self.settings.restrict())
+    }
+
+    /// Fails with 42501 within a security-restricted operation. `action` completes "cannot …".
+    pub(super) fn check_unrestricted(&self, action: &str) -> SqlResult<()> {
+        match self.settings.is_restricted() {
+            true => Err(denied(format!("cannot {action} within security-restricted operation"))),
+            false => Ok(()),
+        }
+    }
+
     /// Undoes the SET clauses and SECURITY DEFINER users of the functions that were entered since `enter_frame`
     /// returned `depth`.
     pub(super) fn leave_frames(&mut self, depth: usize) {

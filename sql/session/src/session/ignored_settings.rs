@@ -42,7 +42,6 @@ const WORDS: &str = "\
     default_toast_compression=pglz:pglz,lz4 force_parallel_mode=off:off,on,regress log_error_verbosity=default:terse,default,verbose \
     log_min_error_statement=error:debug5,debug4,debug3,debug2,debug1,info,notice,warning,error,log,fatal,panic \
     log_min_messages=warning:debug5,debug4,debug3,debug2,debug1,info,notice,warning,error,log,fatal,panic \
-    password_encryption=scram-sha-256:md5,scram-sha-256 \
     stats_fetch_consistency=cache:none,cache,snapshot \
     track_functions=none:none,pl,all wal_compression=off:pglz,lz4,zstd,on,off";
 

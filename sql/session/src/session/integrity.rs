@@ -83,7 +83,7 @@ impl Session {
             let newest = self.snapshot();
             if tables.iter().all(|id| catalog.by_id(*id) == newest.by_id(*id)) {
                 let settings = FormatSettings { now_us: self.gateway.now_us() as i64, ..self.settings.format.clone() };
-                let (guard, evaluator) = (self.guard(), SessionEvaluator::new(self));
+                let (guard, evaluator) = (self.guard(), SessionEvaluator::for_indexes(self, table));
                 let faults =
                     guard.run(integrity::check(&catalog, &reader, &settings, &evaluator, table.id).boxed()).await?;
                 return self.checked().map(|()| faults);

@@ -187,7 +187,7 @@ impl Session {
     /// Returns an object's metadata. Fails with 42704 if it does not exist, and with 42501 without the privileges.
     async fn permitted(&mut self, objects: &LargeObjects, oid: u32, privileges: Privileges) -> SqlResult<Metadata> {
         let metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
-        let is_allowed = metadata.allows(&self.snapshot(), privileges);
+        let is_allowed = self.settings.is_on("lo_compat_privileges") || metadata.allows(&self.snapshot(), privileges);
         is_allowed.then_some(metadata).ok_or_else(|| denied(format!("permission denied for large object {oid}")))
     }
 
@@ -232,7 +232,12 @@ impl Session {
     }
 
     async fn unlink_large_object(&mut self, oid: u32) -> SqlResult<()> {
-        self.lock_owned(oid).await?.0.delete(oid).await?;
+        let objects = match self.settings.is_on("lo_compat_privileges") {
+            true => self.lock_large_object(oid).await?,
+            false => self.lock_owned(oid).await?.0,
+        };
+        objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
+        objects.delete(oid).await?;
         self.open(false)?.large_objects.0.iter_mut().for_each(|slot| _ = slot.take_if(|open| open.oid == oid));
         Ok(())
     }

@@ -54,6 +54,7 @@ mod cumulative_statistics;
 mod current_of;
 mod cursor;
 mod evaluator;
+mod event_triggers;
 mod execute_arguments;
 mod explain;
 mod extended;
@@ -73,6 +74,7 @@ mod output;
 mod portal;
 mod query;
 mod query_portal;
+mod record_functions;
 mod regions;
 mod revalidate;
 mod run;
@@ -200,7 +202,7 @@ impl Session {
             fence: catalog.fence(backend.pid),
             tables,
             message_us: None,
-            unnamed_cursors: 0,
+            routines: Default::default(),
             active_queries: Vec::new(),
             fills: Default::default(),
             was_ended_by_procedure: false,
@@ -306,6 +308,11 @@ impl Session {
     /// Returns the encoding of the text that the client sends and receives.
     pub fn client_encoding(&self) -> pg::Encoding {
         self.settings.typed.client_encoding
+    }
+    /// Moves the notices of a command, which follow the first `earlier` ones, behind those that functions have raised.
+    fn order_notices(&mut self, earlier: usize) {
+        let own = self.notices.split_off(earlier.min(self.notices.len()));
+        own.into_iter().for_each(|notice| self.backend.notice(notice));
     }
     /// Takes the notices raised since the last call. They must be sent before the next response.
     pub fn take_notices(&mut self) -> Vec<SqlError> {

@@ -348,8 +348,10 @@ impl Session {
     /// Runs a utility statement for a function. Fails with 0A000 if it indexes or rewrites a new table that an
     /// enclosing statement is still writing to, because it would miss that statement's rows.
     async fn run_nested_utility(&mut self, text: &str) -> SqlResult<u64> {
-        let before = self.snapshot();
-        let count = self.run_utility(text).await?;
+        let (before, earlier) = (self.snapshot(), self.notices.len());
+        let count = self.run_utility(text).await;
+        self.order_notices(earlier);
+        let count = count?;
         let indexes = |catalog: &CatalogSnapshot, storage_id: u32| {
             let table = catalog.tables().find(|table| table.storage_id == storage_id);
             table.map(|table| table.indexes.len() + table.expression_indexes.len())

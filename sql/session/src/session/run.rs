@@ -97,6 +97,7 @@ impl Session {
         self.backend.sequences.forget_ahead();
         self.transaction.was_ended_by_procedure = false;
         self.transaction.nextval_calls = 0;
+        self.transaction.routines.ddl_commands.clear();
         self.transaction.cumulative = None;
         self.deadline =
             self.settings.typed.statement_timeout.map(|timeout| self.gateway.config().clock.now() + timeout);
@@ -106,7 +107,7 @@ impl Session {
     /// Starts a portal's statement. `last` means that no statement follows before the Sync or the end of the Query
     /// message. If no transaction is open either, the statement runs as a transaction of its own.
     pub(super) async fn start(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
-        if !portal.plan.ends_transaction() {
+        if !portal.plan.ends_transaction() && !matches!(portal.plan.kind, PlanKind::Empty) {
             self.transaction.check()?;
         }
         portal.started =
@@ -127,8 +128,20 @@ impl Session {
         }
     }
 
-    /// Runs a statement that is neither a query nor DML.
+    /// Runs a statement that is neither a query nor DML, and the event triggers that it fires.
     pub(super) fn start_command<'a>(
+        &'a mut self,
+        portal: &'a mut Portal,
+        single: bool,
+    ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        match self.may_fire_event_triggers(portal) {
+            true => Box::pin(self.run_with_event_triggers(portal, single)),
+            false => self.run_command(portal, single),
+        }
+    }
+
+    /// Runs a statement that is neither a query nor DML.
+    pub(super) fn run_command<'a>(
         &'a mut self,
         portal: &'a mut Portal,
         single: bool,

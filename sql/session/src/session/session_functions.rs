@@ -84,6 +84,7 @@ impl Session {
                 Ok(void())
             }
             pg::check_table::NAME => Box::pin(self.call_check_table(&arguments[0])).await,
+            "pg_event_trigger_table_rewrite_oid" | "pg_event_trigger_table_rewrite_reason" => self.table_rewrite(name),
             "pg_export_snapshot" => self.export_snapshot().await.map(Datum::text),
             _ if super::large_objects::is_function(name) => Box::pin(self.large_object_function(name, arguments)).await,
             "pg_stat_reset" | "pg_stat_statements_reset" => {

@@ -118,6 +118,8 @@ const ROWS: &[Row] = &[
     row("synchronous_commit", "on", Kind::OneOf(COMMIT_LEVELS), false),
     row(REPLICATION_ROLE, "origin", Kind::OneOf(&["origin", "replica", "local"]), false),
     row("row_security", "on", BOOL, false),
+    row("password_encryption", "scram-sha-256", Kind::OneOf(&["md5", "scram-sha-256"]), false),
+    row("lo_compat_privileges", "off", BOOL, false),
     row("check_function_bodies", "on", BOOL, false),
     row("default_table_access_method", "heap", Kind::Free, false),
     row("default_tablespace", "", Kind::Free, false),
@@ -278,6 +280,8 @@ struct Frame {
     user: Option<(u32, String)>,
     /// The settings that the function's SET clauses change, with the values to restore.
     outer: Vec<(String, String)>,
+    /// True for a security-restricted operation, which must leave nothing behind that runs as the session's user.
+    is_restricted: bool,
 }
 
 /// The values of the built-in settings by their index in [`ROWS`], and those of custom settings such as `app.user`.
@@ -464,6 +468,14 @@ impl Settings {
         ];
         shown.into_iter().filter_map(|(name, value)| self.store(PLACES[name], value)).collect()
     }
+    /// Makes the innermost frame a security-restricted operation.
+    pub(super) fn restrict(&mut self) {
+        self.frames.last_mut().into_iter().for_each(|frame| frame.is_restricted = true);
+    }
+    /// Returns true within a security-restricted operation.
+    pub(super) fn is_restricted(&self) -> bool {
+        self.frames.iter().any(|frame| frame.is_restricted)
+    }
     /// Returns the number of running functions with a SET clause or SECURITY DEFINER.
     pub(super) fn frames(&self) -> usize {
         self.frames.len()
@@ -473,7 +485,7 @@ impl Settings {
     pub(super) fn enter_frame(&mut self, settings: &[String], user: Option<(u32, String)>) -> SqlResult<()> {
         let mut settings = settings.iter().filter_map(|setting| setting.split_once('='));
         let outer = settings.clone().map(|(name, _)| (name.to_owned(), self.show(name).unwrap_or_default().to_owned()));
-        self.frames.push(Frame { user, outer: outer.collect() });
+        self.frames.push(Frame { user, outer: outer.collect(), is_restricted: false });
         self.name_users();
         settings.try_for_each(|(name, value)| self.set(name, value).map(drop))
     }

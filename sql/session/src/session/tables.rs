@@ -93,6 +93,13 @@ impl Session {
             "pg_hba_file_rules" => {
                 pg_hba_file_rules(&login::rules_in_force(self.snapshot().roles(), self.gateway.is_trusting())?)
             }
+            "pg_shdepend" => {
+                let (own, id) = (self.snapshot(), self.backend.database.id);
+                let others = Vec::from_iter(
+                    own.databases().filter(|other| other.id != id).map(|other| self.catalog.of(other.id)),
+                );
+                catalog::system::pg_shdepend::rows(&[vec![own], others].concat())?
+            }
             "pg_cursors" => self.pg_cursors(),
             _ => return Ok(None),
         }))
@@ -143,6 +150,7 @@ fn pg_hba_file_rules(rules: &[Rule]) -> SystemTable {
             Method::Trust => "trust",
             Method::Reject => "reject",
             Method::Scram => "scram-sha-256",
+            Method::Md5 => "md5",
             Method::Cert => "cert",
         };
         let option =

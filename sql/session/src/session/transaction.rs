@@ -147,8 +147,8 @@ pub(super) struct Transaction {
     /// When the current message arrived, in microseconds since 1970. A transaction that begins in this message uses it
     /// as its start time, so that `now()` equals a literal `'now'` that was parsed earlier.
     pub message_us: Option<u64>,
-    /// A counter for generating names for the unnamed cursors that functions open.
-    pub unnamed_cursors: u64,
+    /// What functions and event triggers keep in the session.
+    pub routines: RoutineState,
     /// The running queries, the innermost last. Queries nest when one calls a function or trigger that runs another.
     pub active_queries: Vec<Arc<CachedQuery>>,
     /// The tables that this transaction has created and that the running queries are writing to.
@@ -171,6 +171,15 @@ pub(super) struct Transaction {
     pub cumulative: Option<Arc<super::cumulative_statistics::CumulativeStatistics>>,
     /// A future that completes when the row locks of the last aborted transaction or subtransaction are released.
     pub lock_release: Option<LockRelease>,
+}
+
+/// What functions and event triggers keep in a session.
+#[derive(Default)]
+pub(super) struct RoutineState {
+    /// A counter for generating names for the unnamed cursors that functions open.
+    pub unnamed_cursors: u64,
+    /// The running DDL commands, outermost first, if the database has event triggers.
+    pub ddl_commands: Vec<super::event_triggers::CommandFrame>,
 }
 
 /// Returns error 25P02 for a statement in a failed transaction.

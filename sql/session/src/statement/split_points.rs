@@ -80,13 +80,21 @@ pub fn parse(sql: &str, database: &str) -> SqlResult<Option<SplitStatement>> {
     let mut parser = parser(head);
     let target = match parser.parse_keyword(Keyword::ALTER) {
         true => altered(parser).map_err(|error| syntax(error, sql))?,
-        false => {
-            let start = tokens[at].span.start;
-            let position = characters(sql, start.line as usize, start.column as usize).unwrap_or(1);
-            created(&String::from_iter(sql.chars().take(position as usize - 1)), database)?
-        }
+        false => created(&before(sql, &tokens[at]), database)?,
     };
     Ok(Some(SplitStatement { target, borders: borders(tail).map_err(|error| syntax(error, sql))? }))
+}
+
+/// Returns a statement's text without its SPLIT clause, or `None` if it has none.
+pub fn without_clause(sql: &str) -> Option<String> {
+    let tokens = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location().ok()?;
+    Some(before(sql, &tokens[clause(&tokens)?]))
+}
+
+/// Returns the text before a token.
+fn before(sql: &str, token: &TokenWithSpan) -> String {
+    let position = characters(sql, token.span.start.line as usize, token.span.start.column as usize).unwrap_or(1);
+    String::from_iter(sql.chars().take(position as usize - 1))
 }
 
 fn is_word(token: &TokenWithSpan, word: &str) -> bool {

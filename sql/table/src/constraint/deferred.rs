@@ -84,6 +84,11 @@ impl DeferredEvents {
         Ok(true)
     }
 
+    /// Returns a number that grows with each deferred event.
+    pub fn count(&self) -> usize {
+        self.now.end
+    }
+
     /// Whether no event is pending.
     pub fn is_empty(&self) -> bool {
         self.now.pending.is_empty()

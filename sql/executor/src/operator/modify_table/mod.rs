@@ -11,10 +11,13 @@ mod lock;
 mod row;
 mod upsert;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use catalog::{
-    analyzer_catalog,
+    CatalogSnapshot, analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
     table_locks::Mode,
 };
@@ -90,6 +93,7 @@ impl Operator for ModifyTableState {
             };
         self.load = (is_root && self.is_only_write && load::is_possible(&node)).then(Box::default);
         let session = execution.write_session()?;
+        check_published_tables(&node, execution.plan, &session.constraints.catalog)?;
         if !self.is_optimistic && !session.constraints.locking.isolation.keeps_snapshot() {
             execution.state.writes.locking_read = lock::locking_read(&node, execution.plan);
         }
@@ -117,6 +121,25 @@ impl Operator for ModifyTableState {
 fn writes(plan: &Plan) -> impl Iterator<Item = &ModifyTable> {
     let roots = plan.ctes.iter().map(|cte| &cte.root).chain([&plan.root]);
     roots.filter_map(|root| if let NodeKind::ModifyTable(modify) = &*root.kind { Some(modify) } else { None })
+}
+
+/// Checks the replica identity of the tables that a statement may change: its target, and those of the target's
+/// descendants that the plan scans.
+fn check_published_tables(node: &ModifyTable, plan: &Plan, catalog: &CatalogSnapshot) -> SqlResult<()> {
+    if catalog.publications().next().is_none() {
+        return Ok(());
+    }
+    let nodes = if node.kind == WriteKind::Insert { Vec::new() } else { plan.nodes() };
+    let scans = nodes.iter().filter_map(|own| if let NodeKind::Scan(scan) = &*own.kind { Some(scan) } else { None });
+    let changed = BTreeSet::from_iter(scans.map(|scan| scan.table.id).chain(pg::oids::id_of(node.relation.oid)));
+    let mut tables = node.relation.tables().filter(|table| changed.contains(&table.id));
+    tables.try_for_each(|table| check_replica_identity(node, table.id, catalog))
+}
+
+/// Fails if a publication forbids one of the statement's operations on the table with this id.
+fn check_replica_identity(node: &ModifyTable, table: u32, catalog: &CatalogSnapshot) -> SqlResult<()> {
+    let Some(table) = catalog.by_id(table) else { return Ok(()) };
+    node.relation.operations.iter().try_for_each(|own| catalog.check_replica_identity(table, own.operation))
 }
 
 /// Returns whether an UPDATE of a single table assigns a column that a foreign key could reference.
@@ -268,6 +291,9 @@ impl ModifyTableCall<'_, '_> {
             let now = now.ok_or_else(|| {
                 SqlError::serialization("A partition was detached while the statement waited for it.")
             })?;
+            if self.node.on_conflict.is_some() {
+                check_replica_identity(self.node, now.id, catalog)?;
+            }
             if now.version != planned.version || catalog.version != before.version {
                 table = Arc::new(relation.prepare(now, &analyzer_catalog::around(now, catalog)?)?);
             }

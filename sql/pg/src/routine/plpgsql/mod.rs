@@ -131,3 +131,11 @@ pub(super) fn trigger(frame: &Frame<'_>, known: &Function, event: TriggerCall<'_
         _ => None,
     })
 }
+
+/// Runs the function of an event trigger. `variables` are the values of `TG_EVENT` and `TG_TAG`.
+pub(super) fn event_trigger(frame: &Frame<'_>, known: &Function, variables: [&str; 2]) -> Result<()> {
+    let function = Compiled::of(frame, known, (&[], oid::VOID), None, Some(0))?;
+    let mut call = Call::new(frame, &function, Results::of_function(frame, &function, None)?);
+    call.values.iter_mut().zip(variables).for_each(|(variable, value)| *variable = Value::text(value));
+    call.run().map(drop)
+}

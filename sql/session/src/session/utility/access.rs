@@ -108,7 +108,8 @@ impl Session {
         })
     }
 
-    async fn drop_owned(&mut self, roles: &[RoleName], cascade: bool) -> SqlResult<()> {
+    /// Returns the objects that DROP OWNED drops.
+    pub(in crate::session) fn owned_objects(&self, roles: &[RoleName], cascade: bool) -> SqlResult<Request> {
         let (catalog, mut request) = (self.snapshot(), Request { cascade, ..Request::default() });
         for name in roles {
             let owned = owner::owned_by(&catalog, roles::resolve(&catalog, name)?, "drop")?;
@@ -116,6 +117,11 @@ impl Session {
                 request.named.extend(catalog.addresses_of(object)?);
             }
         }
+        Ok(request)
+    }
+
+    async fn drop_owned(&mut self, roles: &[RoleName], cascade: bool) -> SqlResult<()> {
+        let request = self.owned_objects(roles, cascade)?;
         self.schema_change(SchemaStatement::Access(&AccessChange::RevokeAll(roles.to_vec())), false).await?;
         self.schema_change(SchemaStatement::Drop(&request), false).await.map(drop)
     }

@@ -3,13 +3,16 @@
 use std::sync::Arc;
 
 use catalog::{
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState},
     name::RelationName,
 };
 use futures::future::BoxFuture;
 use pg::{
     access::AccessStatement,
-    ddl::{AlterAction, AlterTable, ColumnValue, CreateTable, Ddl, DetachMode, Lock, Utility},
+    ddl::{
+        AlterAction, AlterTable, ColumnValue, CreateTable, Ddl, DetachMode, EventTriggerStatement, Lock,
+        PublicationStatement, Utility,
+    },
     domains::AlterDomain,
 };
 
@@ -41,7 +44,7 @@ pub(super) fn read(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> C
 
 fn dispatch(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
     type Reader = fn(&pg::ParsedStatement) -> pg::Result<Option<Arc<dyn UtilityStatement>>>;
-    const READERS: [Reader; 8] = [
+    const READERS: &[Reader] = &[
         |parsed| Ok(pg::settings::SetStatement::of(parsed)?.map(shared)),
         |parsed| Ok(pg::settings::FromCurrent::of(parsed).map(shared)),
         |parsed| Ok(pg::ddl::DropOfNothing::of(parsed).map(shared)),
@@ -50,10 +53,14 @@ fn dispatch(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> SqlResul
         |parsed| Ok(AlterDomain::of(parsed)?.map(shared)),
         |parsed| Ok(pg::DatabaseStatement::of(parsed)?.map(shared)),
         |parsed| Ok(pg::RoleStatement::of(parsed)?.map(shared)),
+        |parsed| Ok(EventTriggerStatement::of(parsed)?.map(shared)),
     ];
     let located = |error| SqlError::located(error, sql);
     if let Some(own) = READERS.iter().find_map(|reader| reader(parsed).transpose()) {
         return own.map(ClassifiedStatement::Utility).map_err(located);
+    }
+    if let Some(own) = PublicationStatement::of(parsed, database).map_err(located)? {
+        return Ok(ClassifiedStatement::Utility(shared(own)));
     }
     Ok(ClassifiedStatement::Utility(match Utility::of(parsed, database).map_err(located)? {
         Some(Utility::Define(tag)) => return Ok(ClassifiedStatement::Command(Command::Define(tag))),
@@ -83,16 +90,23 @@ impl UtilityStatement for RejectedStatement {
     }
 }
 
+impl UtilityStatement for PublicationStatement {
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(session.schema_change(SchemaStatement::Publication(self), single))
+    }
+}
+
+impl UtilityStatement for EventTriggerStatement {
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(session.schema_change(SchemaStatement::EventTrigger(self), single))
+    }
+}
+
 impl UtilityStatement for pg::ddl::DropOfNothing {
     fn run<'a>(&'a self, session: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            for name in &self.names {
-                let message = format!("{} \"{name}\" does not exist", self.noun);
-                if !self.if_exists {
-                    return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
-                }
-                session.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message + ", skipping"));
-            }
+            let notices = crate::ddl::drop::of_nothing(&session.snapshot(), self)?;
+            session.notices.extend(notices);
             Ok(RunningStatement::done(self.tag))
         })
     }

@@ -130,12 +130,16 @@ impl Session {
         let change = Change::Open { name, anew: !concurrently };
         self.schema_change(SchemaStatement::Materialized(&change), false).await?;
         // The query runs as the view's owner, whoever asks for the refresh.
-        let depth = self.enter_frame(&[], Some(snapshot.protection(&Securable::table(&table)).owner))?;
+        let deferred = self.open(false)?.deferred.lock().count();
+        let depth = self.enter_restricted(snapshot.protection(&Securable::table(&table)).owner)?;
         let filled = match (concurrently, with_data) {
             (true, _) => self.replace_rows(&shown, &query),
             (false, true) => self.fill(format!("INSERT INTO {shown} {query}"), (&[], &[])).await.map(drop),
             (false, false) => Ok(()),
         };
+        // A deferred trigger would run as the user who commits.
+        let has_deferred = self.open(false).is_ok_and(|open| open.deferred.lock().count() > deferred);
+        let filled = filled.and(if has_deferred { self.check_unrestricted("fire deferred trigger") } else { Ok(()) });
         self.leave_frames(depth);
         filled?;
         let change = Change::Close { name: &shown, query: None, populated: with_data };

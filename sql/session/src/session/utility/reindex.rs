@@ -164,7 +164,7 @@ impl Session {
                 _ => {
                     self.backend.begins_progress("REINDEX CONCURRENTLY", *id, index.descriptor.id);
                     let (holder, ask) = (self.begun().await?, self.ask(TAG));
-                    let (guard, evaluator) = (self.guard(), &SessionEvaluator::new(self));
+                    let (guard, evaluator) = (self.guard(), &SessionEvaluator::for_indexes(self, &target.table));
                     guard.run(Rebuild { target, index, evaluator }.concurrently(&gateway, &holder, &ask)).await?;
                 }
             }
@@ -178,7 +178,7 @@ impl Session {
         let (reader, filling) = self.newest_reader(&[table.id]).await?;
         let locking = Some(self.locking(TAG)?).filter(|_| !reader.is_unpublished(table.storage_id));
         let txn = reader.txn(table.storage_id);
-        let (guard, evaluator) = (self.guard(), &SessionEvaluator::new(self));
+        let (guard, evaluator) = (self.guard(), &SessionEvaluator::for_indexes(self, &target.table));
         guard.run(Rebuild { target, index: codec, evaluator }.within(txn, locking.as_ref())).await?;
         if index.is_deferrable() {
             self.guard().run(all_distinct(txn, table, index)).await.map_err(not_created)?;

@@ -16,7 +16,7 @@ use catalog::{
     types::{ColumnType, Datum, FormatSettings, PgType, values},
 };
 use kv::RowLockMode;
-use pg::WriteKind;
+use pg::{Operation, WriteKind};
 
 use super::{at, exactly, merging, name_of, removed_keys};
 use crate::{
@@ -106,6 +106,7 @@ impl ConstraintEnforcer<'_> {
         let own = KeyAction { child, key, action: *action, on_delete: new.is_empty() };
         let catalog = &self.state.catalog;
         let (root, declared) = catalog.declared_key(child, key);
+        catalog.check_replica_identity(child, if own.deletes() { Operation::Delete } else { Operation::Update })?;
         // If `child` is a partition, the action may have to run on its partitioned table instead. That is so for an
         // update, which may move rows between partitions, and if that table's statement triggers must fire.
         let is_on_root = root.id != child.id && (!own.deletes() || self.fires_on_delete(root)?);

@@ -1,0 +1,143 @@
+//! Which tables a publication includes, and what that requires of their replica identity (PostgreSQL manual, 31.1).
+//! Pure logic, without I/O.
+
+use pg::{ObjectKind, Operation};
+
+use crate::{
+    CatalogSnapshot, Object, Table, TableDescriptor,
+    descriptor::annotation::{AnnotationKind, WHOLE},
+    error::{SqlError, SqlResult, SqlState},
+    oids,
+    properties::{Publication, PublishedTable},
+};
+
+/// How a publication includes the changes of a table.
+#[derive(Clone, Copy, Debug)]
+pub struct Inclusion<'a> {
+    /// The table as whose changes they are published: the table itself, or a partitioned ancestor.
+    pub published_as: &'a Table,
+    /// The column list and row filter of `published_as`, if the publication lists it.
+    pub listed: Option<&'a PublishedTable>,
+}
+
+impl TableDescriptor {
+    /// Returns false for a table that no publication includes: a temporary or unlogged one, or a materialized view.
+    pub fn is_publishable(&self) -> bool {
+        self.family.materialized.is_none()
+            && !self.is_temporary()
+            && self.annotation(AnnotationKind::Unlogged, WHOLE).is_none()
+    }
+
+    /// Returns true for REPLICA IDENTITY FULL.
+    pub fn has_full_replica_identity(&self) -> bool {
+        self.annotation(AnnotationKind::ReplicaIdentity, WHOLE) == Some("f")
+    }
+
+    /// Returns the oid of the index that identifies rows to subscribers, and the positions of its key columns.
+    pub fn replica_identity_index(&self) -> Option<(u32, Vec<usize>)> {
+        let primary = self.primary_key.as_ref().map(|_| (oids::primary_index(self), self.key.clone()));
+        let chosen: u32 = match self.annotation(AnnotationKind::ReplicaIdentity, WHOLE) {
+            None | Some("d") => return primary,
+            Some(oid) => oid.parse().ok()?,
+        };
+        let plain = self.indexes.iter().map(|own| (oids::of(own.id), own.columns.iter().map(|key| key.at).collect()));
+        let others = (self.expression_indexes.iter())
+            .map(|own| (oids::of(own.id), own.keys.iter().filter_map(|key| self.key_column(key)).collect()));
+        primary.into_iter().chain(plain).chain(others).find(|(oid, _)| *oid == chosen)
+    }
+}
+
+impl CatalogSnapshot {
+    /// Returns the database's publications with their parameters, ordered by id.
+    pub fn publications(&self) -> impl Iterator<Item = (&Object, &Publication)> {
+        self.of_kind(ObjectKind::Publication).filter_map(|object| Some((object, object.publication()?)))
+    }
+
+    /// Returns the tables that the publication with this id lists, each with the object that records that.
+    pub fn listed_tables(&self, publication: u32) -> impl Iterator<Item = (&Object, &Table, &PublishedTable)> {
+        self.users_of(publication)
+            .filter_map(|member| Some((member, self.by_id(*member.tables.first()?)?, member.published_table()?)))
+    }
+
+    /// Returns the objects that record the schemas of the publication with this id.
+    pub fn listed_schemas(&self, publication: u32) -> impl Iterator<Item = &Object> {
+        self.users_of(publication).filter(|member| member.kind == ObjectKind::PublishedSchema)
+    }
+
+    /// Returns true if the publication with this id includes all tables of the schema.
+    pub fn lists_schema(&self, publication: u32, schema: &str) -> bool {
+        self.of_kind(ObjectKind::PublishedSchema).any(|own| own.objects == [publication] && own.schema == schema)
+    }
+
+    fn listed_table(&self, publication: u32, table: u32) -> Option<&PublishedTable> {
+        self.users_of(table).filter(|member| member.objects == [publication]).find_map(|own| own.published_table())
+    }
+
+    /// Returns how a publication includes the table with this id; `None` if it does not.
+    pub fn inclusion(&self, publication: &Object, table: u32) -> Option<Inclusion<'_>> {
+        let (id, parameters) = (publication.id, publication.publication()?);
+        let table = self.by_id(table).filter(|table| table.is_publishable())?;
+        let is_member = |table: &&Table| {
+            parameters.all_tables || self.listed_table(id, table.id).is_some() || self.lists_schema(id, &table.schema)
+        };
+        let topmost = std::iter::successors(Some(table), |own| self.partitioned(own.id)).filter(is_member).last()?;
+        let published_as = if parameters.via_root { topmost } else { table };
+        Some(Inclusion { published_as, listed: self.listed_table(id, published_as.id) })
+    }
+
+    /// Returns the tables under whose names a publication publishes changes, each with the column list and row filter
+    /// that apply. They do not apply to a table whose whole schema is published.
+    pub fn published_tables(&self, publication: &Object) -> Vec<(&Table, Option<&PublishedTable>)> {
+        let via_root = publication.publication().is_some_and(|own| own.via_root);
+        let mut found = Vec::new();
+        for table in self.tables().filter(|table| via_root || table.family.partitioned_by.is_none()) {
+            let inclusion = self.inclusion(publication, table.id).filter(|own| own.published_as.id == table.id);
+            let applies = !self.lists_schema(publication.id, &table.schema);
+            found.extend(inclusion.map(|own| (table, own.listed.filter(|_| applies))));
+        }
+        found.sort_by_key(|(table, _)| table.id);
+        found
+    }
+
+    /// Checks that subscribers could apply an UPDATE or DELETE of the table. Fails with 55000 if it is published without
+    /// a replica identity, and with 42P10 if a row filter or a column list does not fit the replica identity.
+    pub fn check_replica_identity(&self, table: &TableDescriptor, operation: Operation) -> SqlResult<()> {
+        let (verb, plural, gerund) = match operation {
+            _ if table.family.partitioned_by.is_some() => return Ok(()),
+            Operation::Update => ("update", "updates", "updating"),
+            Operation::Delete => ("delete from", "deletes", "deleting from"),
+            Operation::Insert | Operation::Truncate => return Ok(()),
+        };
+        let publishing =
+            self.publications().filter(|(_, own)| if operation == Operation::Update { own.update } else { own.delete });
+        let inclusions = Vec::from_iter(publishing.filter_map(|(object, _)| self.inclusion(object, table.id)));
+        if inclusions.is_empty() {
+            return Ok(());
+        }
+        let (is_full, index) = (table.has_full_replica_identity(), table.replica_identity_index());
+        let key = Vec::from_iter(index.iter().flat_map(|(_, key)| key).map(|at| table.columns[*at].name.as_str()));
+        let lists = || inclusions.iter().filter_map(|own| Some((own.published_as, own.listed?)));
+        let refusal = format!("cannot {verb} table \"{}\"", table.name);
+        let mismatch =
+            |detail: &str| Err(SqlError::new(SqlState::INVALID_COLUMN_REFERENCE, &*refusal).with_detail(detail));
+        if !is_full && lists().any(|(of, own)| names(of, &own.filter_columns).iter().any(|name| !key.contains(name))) {
+            return mismatch("Column used in the publication WHERE expression is not part of the replica identity.");
+        }
+        let mut column_lists =
+            lists().filter(|(_, own)| !own.columns.is_empty()).map(|(of, own)| names(of, &own.columns));
+        if column_lists.any(|listed| is_full || key.iter().any(|name| !listed.contains(name))) {
+            return mismatch("Column list used by the publication does not cover the replica identity.");
+        }
+        if is_full || index.is_some() {
+            return Ok(());
+        }
+        let message = format!("{refusal} because it does not have a replica identity and publishes {plural}");
+        Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint(format!("To enable {gerund} the table, set REPLICA IDENTITY using ALTER TABLE.")))
+    }
+}
+
+/// Returns the names of the table's columns with these ids. A partition has the same names, but maybe other ids.
+fn names<'a>(table: &'a TableDescriptor, ids: &[u32]) -> Vec<&'a str> {
+    table.visible().filter(|(_, column)| ids.contains(&column.id)).map(|(_, column)| column.name.as_str()).collect()
+}

@@ -1,0 +1,198 @@
+//! `DdlCommand`: what event triggers learn about a statement from its parse tree.
+
+use rupg_sql::nodes::{
+    AlterDomainType, AlterTableStmt, AlterTableType, CreateFunctionStmt, FunctionParameterMode, GrantStmt, List, Node,
+    ObjectType as O, RangeVar, RenameStmt, Str,
+};
+
+use super::{
+    policy::{text, words},
+    reference::{ObjectReference, type_text},
+    tag,
+};
+use crate::parse::parsed::ParsedStatement;
+
+/// A statement that fires event triggers.
+#[derive(Clone, Debug)]
+pub struct DdlCommand {
+    /// The command tag, as in `TG_TAG`.
+    pub tag: &'static str,
+    /// The object that `pg_event_trigger_ddl_commands()` reports.
+    pub subject: CommandSubject,
+    /// The policies, columns, constraints and defaults that the statement drops by name.
+    pub dropped_parts: Vec<ObjectReference>,
+    /// True if the statement says CONCURRENTLY, and so runs in transactions of its own.
+    pub is_concurrent: bool,
+}
+
+/// The object that a DDL command is about.
+#[derive(Clone, Debug)]
+pub enum CommandSubject {
+    /// The command is a DROP, which reports its objects to `sql_drop` instead.
+    Dropped,
+    /// The objects that the command creates, or else the one named here, which it replaces.
+    /// CREATE INDEX names its table.
+    Created(Option<ObjectReference>),
+    /// An object that exists before the command, by the name that it has then.
+    Altered(ObjectReference),
+    /// The command changes privileges on objects of the kind with this keyword, such as `TABLE`.
+    Privileges(&'static str),
+}
+
+impl DdlCommand {
+    /// Returns `None` for a statement that fires no event triggers.
+    pub fn of(parsed: &ParsedStatement) -> Option<Self> {
+        let node = &parsed.node;
+        let tag = match node {
+            Node::SelectStmt(_) => parsed.select_into().map(|_| "SELECT INTO")?,
+            other => tag::of_event(other)?,
+        };
+        let subject = match node {
+            Node::GrantStmt(grant) => CommandSubject::Privileges(granted_kind(grant)?.0),
+            Node::AlterDefaultPrivilegesStmt(alter) => {
+                CommandSubject::Privileges(granted_kind(alter.action.as_deref()?)?.1)
+            }
+            _ if tag.starts_with("DROP") => CommandSubject::Dropped,
+            _ => altered(node).map_or_else(|| CommandSubject::Created(replaced(node)), CommandSubject::Altered),
+        };
+        let detaches_concurrently = |command: &Node| matches!(command, Node::AlterTableCmd(own) if matches!(&own.def, Some(Node::PartitionCmd(it)) if it.concurrent));
+        let is_concurrent = match node {
+            Node::IndexStmt(create) => create.concurrent,
+            Node::DropStmt(drop) => drop.concurrent,
+            Node::AlterTableStmt(alter) => alter.cmds.iter().flatten().any(detaches_concurrently),
+            _ => false,
+        };
+        Some(DdlCommand { tag, subject, dropped_parts: dropped_parts(node), is_concurrent })
+    }
+}
+
+/// Returns the keywords for the objects of GRANT and of ALTER DEFAULT PRIVILEGES; `None` for cluster-wide objects.
+fn granted_kind(grant: &GrantStmt) -> Option<(&'static str, &'static str)> {
+    Some(match grant.objtype {
+        O::OBJECT_TABLE => ("TABLE", "TABLES"),
+        O::OBJECT_SEQUENCE => ("SEQUENCE", "SEQUENCES"),
+        O::OBJECT_FUNCTION => ("FUNCTION", "FUNCTIONS"),
+        O::OBJECT_PROCEDURE => ("PROCEDURE", "PROCEDURES"),
+        O::OBJECT_ROUTINE => ("ROUTINE", "ROUTINES"),
+        O::OBJECT_TYPE => ("TYPE", "TYPES"),
+        O::OBJECT_DOMAIN => ("DOMAIN", "DOMAINS"),
+        O::OBJECT_SCHEMA => ("SCHEMA", "SCHEMAS"),
+        O::OBJECT_LANGUAGE => ("LANGUAGE", "LANGUAGES"),
+        O::OBJECT_LARGEOBJECT => ("LARGE OBJECT", "LARGE OBJECTS"),
+        _ => return None,
+    })
+}
+
+fn relation(name: &Option<Box<RangeVar>>) -> Option<ObjectReference> {
+    Some(ObjectReference::in_relation("relation", name.as_deref()?, None))
+}
+
+fn part(kind: &str, relation: &Option<Box<RangeVar>>, name: &Option<Str>) -> Option<ObjectReference> {
+    Some(ObjectReference::in_relation(kind, relation.as_deref()?, name.as_deref()))
+}
+
+fn listed(kind: O, parts: &List) -> Option<ObjectReference> {
+    ObjectReference::of(kind, &Node::List(parts.clone()))
+}
+
+fn domain_constraint(domain: ObjectReference, name: &Option<Str>) -> ObjectReference {
+    ObjectReference { kind: "domain constraint".to_owned(), arguments: Some(vec![text(name)]), ..domain }
+}
+
+/// Returns the existing object that a statement changes; `None` for CREATE.
+fn altered(node: &Node) -> Option<ObjectReference> {
+    let named = |kind: O, object: &Option<Node>| ObjectReference::of(kind, object.as_ref()?);
+    match node {
+        Node::AlterTableStmt(alter) => relation(&alter.relation),
+        Node::AlterSeqStmt(alter) => relation(&alter.sequence),
+        Node::RefreshMatViewStmt(refresh) => relation(&refresh.relation),
+        Node::RenameStmt(rename) => renamed(rename),
+        Node::AlterObjectSchemaStmt(alter) => relation(&alter.relation).or(named(alter.objectType, &alter.object)),
+        Node::AlterOwnerStmt(alter) => named(alter.objectType, &alter.object),
+        Node::CommentStmt(comment) => named(comment.objtype, &comment.object),
+        Node::AlterFunctionStmt(alter) => named(alter.objtype, &alter.func.clone().map(Node::ObjectWithArgs)),
+        Node::AlterOperatorStmt(alter) => named(O::OBJECT_OPERATOR, &alter.opername.clone().map(Node::ObjectWithArgs)),
+        Node::AlterEnumStmt(alter) => listed(O::OBJECT_TYPE, &alter.typeName),
+        Node::AlterDomainStmt(alter) => listed(O::OBJECT_DOMAIN, &alter.typeName),
+        Node::AlterCollationStmt(alter) => listed(O::OBJECT_COLLATION, &alter.collname),
+        Node::AlterStatsStmt(alter) => listed(O::OBJECT_STATISTIC_EXT, &alter.defnames),
+        Node::AlterTSConfigurationStmt(alter) => listed(O::OBJECT_TSCONFIGURATION, &alter.cfgname),
+        Node::AlterTSDictionaryStmt(alter) => listed(O::OBJECT_TSDICTIONARY, &alter.dictname),
+        Node::AlterOpFamilyStmt(alter) => {
+            let names = [vec![text(&alter.amname)], words(&alter.opfamilyname)].concat();
+            Some(ObjectReference::new("operator family", names))
+        }
+        Node::AlterExtensionStmt(alter) => Some(ObjectReference::new("extension", vec![text(&alter.extname)])),
+        Node::AlterPolicyStmt(alter) => part("policy", &alter.table, &alter.policy_name),
+        Node::AlterPublicationStmt(alter) if !alter.options.is_empty() => {
+            Some(ObjectReference::new("publication", vec![text(&alter.pubname)]))
+        }
+        _ => None,
+    }
+}
+
+fn renamed(rename: &RenameStmt) -> Option<ObjectReference> {
+    let in_relation = |kind: &str| part(kind, &rename.relation, &rename.subname);
+    match rename.renameType {
+        O::OBJECT_COLUMN | O::OBJECT_ATTRIBUTE => in_relation("table column"),
+        O::OBJECT_TABCONSTRAINT => in_relation("table constraint"),
+        O::OBJECT_TRIGGER => in_relation("trigger"),
+        O::OBJECT_RULE => in_relation("rule"),
+        O::OBJECT_POLICY => in_relation("policy"),
+        O::OBJECT_SCHEMA => Some(ObjectReference::new("schema", vec![text(&rename.subname)])),
+        O::OBJECT_DOMCONSTRAINT => {
+            Some(domain_constraint(ObjectReference::of(O::OBJECT_DOMAIN, rename.object.as_ref()?)?, &rename.subname))
+        }
+        kind => relation(&rename.relation).or_else(|| ObjectReference::of(kind, rename.object.as_ref()?)),
+    }
+}
+
+/// Returns the object that a CREATE leaves behind, if it may have no new catalog record of its own. For an index, returns
+/// its table.
+fn replaced(node: &Node) -> Option<ObjectReference> {
+    match node {
+        Node::ViewStmt(create) => relation(&create.view),
+        Node::IndexStmt(create) => relation(&create.relation),
+        Node::CreateSchemaStmt(create) => Some(ObjectReference::new("schema", vec![text(&create.schemaname)])),
+        Node::CreateFunctionStmt(create) => Some(routine(create)),
+        Node::CreateTrigStmt(create) => part("trigger", &create.relation, &create.trigname),
+        Node::RuleStmt(create) => part("rule", &create.relation, &create.rulename),
+        Node::CreatePolicyStmt(create) => part("policy", &create.table, &create.policy_name),
+        Node::DefineStmt(create) if create.replace => listed(create.kind, &create.defnames),
+        _ => None,
+    }
+}
+
+fn routine(create: &CreateFunctionStmt) -> ObjectReference {
+    let input = |node: &Node| {
+        let Node::FunctionParameter(parameter) = node else { return None };
+        let outputs = [FunctionParameterMode::FUNC_PARAM_OUT, FunctionParameterMode::FUNC_PARAM_TABLE];
+        parameter.argType.as_deref().filter(|_| !outputs.contains(&parameter.mode)).map(type_text)
+    };
+    let arguments = Some(create.parameters.iter().flatten().filter_map(input).collect());
+    ObjectReference { arguments, ..ObjectReference::new("routine", words(&create.funcname)) }
+}
+
+fn dropped_parts(node: &Node) -> Vec<ObjectReference> {
+    match node {
+        Node::DropStmt(drop) if drop.removeType == O::OBJECT_POLICY => {
+            drop.objects.iter().flatten().filter_map(|name| ObjectReference::of(drop.removeType, name)).collect()
+        }
+        Node::AlterDomainStmt(alter) if alter.subtype == AlterDomainType::AD_DropConstraint => {
+            Vec::from_iter(listed(O::OBJECT_DOMAIN, &alter.typeName).map(|own| domain_constraint(own, &alter.name)))
+        }
+        Node::AlterTableStmt(alter) => alter.cmds.iter().flatten().filter_map(|own| dropped_part(alter, own)).collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn dropped_part(alter: &AlterTableStmt, command: &Node) -> Option<ObjectReference> {
+    let Node::AlterTableCmd(command) = command else { return None };
+    let kind = match command.subtype {
+        AlterTableType::AT_DropColumn => "table column",
+        AlterTableType::AT_DropConstraint => "table constraint",
+        AlterTableType::AT_ColumnDefault if command.def.is_none() => "default value",
+        _ => return None,
+    };
+    part(kind, &alter.relation, &command.name)
+}

@@ -1,0 +1,247 @@
+//! Typed forms of CREATE PUBLICATION, ALTER PUBLICATION and COMMENT ON PUBLICATION.
+
+use rupg_common::{Error, Result, SqlState};
+use rupg_sql::{
+    nodes::{AlterPublicationAction, DefElem, List, Node, ObjectType, PublicationObjSpecType, PublicationTable},
+    token,
+};
+
+use super::{
+    name::RelationName,
+    policy::{text, words},
+    source::{Source, error_at, required},
+};
+use crate::parse::parsed::ParsedStatement;
+
+/// The operations that the option `publish` can list.
+const OPERATIONS: [&str; 4] = ["insert", "update", "delete", "truncate"];
+
+/// A statement about one publication, other than DROP and OWNER TO.
+#[derive(Clone, Debug)]
+pub struct PublicationStatement {
+    /// The publication's name.
+    pub name: String,
+    /// What the statement does.
+    pub action: PublicationAction,
+    /// The text that the positions of errors refer to.
+    pub sql: String,
+}
+
+/// The operation of a statement about a publication.
+#[derive(Clone, Debug)]
+pub enum PublicationAction {
+    /// CREATE PUBLICATION. The members are `None` for FOR ALL TABLES.
+    Create(Option<MemberList>, PublicationParameters),
+    /// ALTER PUBLICATION … ADD.
+    Add(MemberList),
+    /// ALTER PUBLICATION … SET with tables and schemas, which replace all others.
+    Set(MemberList),
+    /// ALTER PUBLICATION … DROP.
+    Drop(MemberList),
+    /// ALTER PUBLICATION … SET with parameters.
+    SetParameters(PublicationParameters),
+    /// ALTER PUBLICATION … RENAME TO, with the new name.
+    Rename(String),
+    /// COMMENT ON PUBLICATION. An empty text removes the comment.
+    Comment(String),
+}
+
+/// The parameters that a statement gives. `None` stands for one that it omits.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PublicationParameters {
+    /// Whether `publish` lists `insert`, `update`, `delete` and `truncate`.
+    pub publish: Option<[bool; 4]>,
+    /// The parameter `publish_via_partition_root`.
+    pub via_root: Option<bool>,
+}
+
+/// The tables and schemas that a statement lists.
+#[derive(Clone, Debug, Default)]
+pub struct MemberList {
+    /// The tables after TABLE.
+    pub tables: Vec<TableClause>,
+    /// The schemas after TABLES IN SCHEMA. `None` stands for CURRENT_SCHEMA.
+    pub schemas: Vec<Option<String>>,
+}
+
+/// A table in the list of a publication.
+#[derive(Clone, Debug)]
+pub struct TableClause {
+    /// The table's name.
+    pub name: RelationName,
+    /// True if ONLY was given, which excludes inheritance children.
+    pub only: bool,
+    /// The column list; empty if there is none.
+    pub columns: Vec<String>,
+    /// The WHERE clause.
+    pub filter: Option<RowFilter>,
+}
+
+/// The condition that selects the rows of a published table.
+#[derive(Clone, Debug)]
+pub struct RowFilter {
+    /// The condition as it was written.
+    pub text: String,
+    /// The byte offset of the condition in its statement.
+    pub position: usize,
+    pub(crate) node: Node,
+}
+
+impl PublicationStatement {
+    /// Converts a parsed statement of a session in `database`, or returns `None` if it is of another kind. Fails with
+    /// 42601 for invalid parameters, and for the clauses of later PostgreSQL versions.
+    pub fn of(parsed: &ParsedStatement, database: &str) -> Result<Option<Self>> {
+        let members = |list: &List| MemberList::read(list, &Source::new(parsed, database)?);
+        let (name, action) = match &parsed.node {
+            Node::CreatePublicationStmt(create) if create.for_all_sequences => return Err(later_syntax("SEQUENCES")),
+            Node::CreatePublicationStmt(create) => {
+                let members = Some(members(&create.pubobjects)?).filter(|_| !create.for_all_tables);
+                (text(&create.pubname), PublicationAction::Create(members, parameters(&create.options)?))
+            }
+            Node::AlterPublicationStmt(alter) if alter.for_all_tables || alter.for_all_sequences => {
+                return Err(later_syntax("ALL"));
+            }
+            Node::AlterPublicationStmt(alter) => {
+                let action = match alter.action {
+                    _ if !alter.options.is_empty() => PublicationAction::SetParameters(parameters(&alter.options)?),
+                    AlterPublicationAction::AP_AddObjects => PublicationAction::Add(members(&alter.pubobjects)?),
+                    AlterPublicationAction::AP_DropObjects => PublicationAction::Drop(members(&alter.pubobjects)?),
+                    _ => PublicationAction::Set(members(&alter.pubobjects)?),
+                };
+                (text(&alter.pubname), action)
+            }
+            Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_PUBLICATION => {
+                (plain_name(&rename.object), PublicationAction::Rename(text(&rename.newname)))
+            }
+            Node::CommentStmt(comment) if comment.objtype == ObjectType::OBJECT_PUBLICATION => {
+                (plain_name(&comment.object), PublicationAction::Comment(text(&comment.comment)))
+            }
+            _ => return Ok(None),
+        };
+        Ok(Some(PublicationStatement { name, action, sql: parsed.source().0.to_owned() }))
+    }
+
+    /// Returns the command tag.
+    pub fn tag(&self) -> &'static str {
+        match self.action {
+            PublicationAction::Create(..) => "CREATE PUBLICATION",
+            PublicationAction::Comment(_) => "COMMENT",
+            _ => "ALTER PUBLICATION",
+        }
+    }
+}
+
+/// Returns the name of an object that is in no schema.
+pub(super) fn plain_name(object: &Option<Node>) -> String {
+    words(std::slice::from_ref(object)).concat()
+}
+
+fn syntax(message: String) -> Error {
+    Error::new(SqlState::SYNTAX_ERROR, message)
+}
+
+fn later_syntax(keyword: &str) -> Error {
+    syntax(format!("syntax error at or near \"{keyword}\""))
+}
+
+impl MemberList {
+    fn read(list: &List, source: &Source<'_>) -> Result<Self> {
+        let mut members = MemberList::default();
+        for node in list.iter().flatten() {
+            let Node::PublicationObjSpec(member) = node else { continue };
+            match (member.pubobjtype, member.pubtable.as_deref()) {
+                (PublicationObjSpecType::PUBLICATIONOBJ_TABLES_IN_SCHEMA, _) => {
+                    members.schemas.push(Some(text(&member.name)));
+                }
+                (PublicationObjSpecType::PUBLICATIONOBJ_TABLES_IN_CUR_SCHEMA, _) => members.schemas.push(None),
+                (PublicationObjSpecType::PUBLICATIONOBJ_TABLE, Some(table)) => {
+                    members.tables.push(TableClause::read(table, source)?);
+                }
+                _ => return Err(later_syntax("EXCEPT")),
+            }
+        }
+        Ok(members)
+    }
+}
+
+impl TableClause {
+    fn read(table: &PublicationTable, source: &Source<'_>) -> Result<Self> {
+        let relation = required(table.relation.as_deref())?;
+        let filter = table.whereClause.as_ref().map(|node| {
+            let keyword = (source.at(relation.location)..source.end()).find(|at| source.is_keyword(*at, token::WHERE));
+            let tokens = source.parenthesized(keyword.unwrap_or(source.end()));
+            RowFilter {
+                position: source.offset(tokens.start),
+                text: source.text(tokens).to_owned(),
+                node: node.clone(),
+            }
+        });
+        let name = source.relation(Some(relation))?;
+        Ok(TableClause { name, only: !relation.inh, columns: words(&table.columns), filter })
+    }
+}
+
+/// Returns the value of a parameter as text, or `None` if it has no value.
+fn value(option: &DefElem) -> Option<String> {
+    match option.arg.as_ref()? {
+        Node::String(word) | Node::Float(word) => Some(word.to_string()),
+        Node::Integer(number) => Some(number.to_string()),
+        Node::Boolean(truth) => Some(truth.to_string()),
+        Node::TypeName(name) => Some(words(&name.names).join(".")),
+        _ => Some(String::new()),
+    }
+}
+
+fn parameters(options: &List) -> Result<PublicationParameters> {
+    let mut parameters = PublicationParameters::default();
+    for node in options.iter().flatten() {
+        let Node::DefElem(option) = node else { continue };
+        let is_repeated = match option.defname.as_deref().unwrap_or_default() {
+            "publish" => {
+                let list = value(option).ok_or_else(|| syntax("publish requires a parameter".to_owned()))?;
+                parameters.publish.replace(operations(&list)?).is_some()
+            }
+            name @ "publish_via_partition_root" => {
+                let truth = match value(option).map(|word| word.to_ascii_lowercase()).as_deref() {
+                    None | Some("true" | "on" | "1") => true,
+                    Some("false" | "off" | "0") => false,
+                    Some(_) => return Err(syntax(format!("{name} requires a Boolean value"))),
+                };
+                parameters.via_root.replace(truth).is_some()
+            }
+            name => return Err(syntax(format!("unrecognized publication parameter: \"{name}\""))),
+        };
+        if is_repeated {
+            return Err(error_at(SqlState::SYNTAX_ERROR, "conflicting or redundant options", option.location));
+        }
+    }
+    Ok(parameters)
+}
+
+/// Parses the value of `publish` into one flag for each of [`OPERATIONS`].
+fn operations(list: &str) -> Result<[bool; 4]> {
+    let mut flags = [false; 4];
+    for item in list.split(',').map(str::trim).filter(|_| !list.trim().is_empty()) {
+        let unquoted = item.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+        if unquoted.is_none() && (item.is_empty() || item.contains(char::is_whitespace)) {
+            return Err(syntax("invalid list syntax for \"publish\" option".to_owned()));
+        }
+        let name = unquoted.map_or_else(|| item.to_ascii_lowercase(), str::to_owned);
+        let at = OPERATIONS.iter().position(|known| *known == name);
+        let unknown = || syntax(format!("unrecognized value for publication option \"publish\": \"{name}\""));
+        flags[at.ok_or_else(unknown)?] = true;
+    }
+    Ok(flags)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::operations;
+
+    #[test]
+    fn publish_is_a_list_of_identifiers() {
+        assert_eq!(operations(" ").ok(), Some([false; 4]));
+        assert_eq!(operations("Update , \"truncate\"").ok(), Some([false, true, false, true]));
+        assert!(["insert,", "insert update", "\"Insert\""].iter().all(|list| operations(list).is_err()));
+    }
+}

@@ -1,0 +1,39 @@
+//! The built-in functions that return records about the catalog or the running DDL command, such as
+//! `pg_identify_object`. The session computes their rows ([`Host::rows`]).
+
+use rupg_common::{Error, Result};
+use rupg_pgcatalog::builtin::{self, ProcRow};
+use rupg_types::{Record, Value, oid};
+
+use crate::Host;
+
+/// The `pg_proc.oid` of `pg_get_publication_tables`.
+const PUBLICATION_TABLES: u32 = 6119;
+
+/// The `pg_proc.oid` of `pg_identify_object_as_address`, `pg_event_trigger_dropped_objects`, `pg_identify_object`,
+/// `pg_get_object_address`, `pg_event_trigger_ddl_commands` and `pg_get_publication_tables`.
+pub(crate) const OIDS: [u32; 6] = [3382, 3566, 3839, 3954, 4568, PUBLICATION_TABLES];
+
+/// Returns the row of a built-in function with the signature that it has in PostgreSQL 15.
+pub(crate) fn signature(row: &ProcRow) -> ProcRow {
+    match row.oid {
+        PUBLICATION_TABLES => ProcRow {
+            variadic: 0,
+            argtypes: &[oid::TEXT],
+            allargtypes: Some(&[oid::TEXT, oid::OID, oid::INT2VECTOR, oid::PG_NODE_TREE]),
+            argmodes: Some(b"iooo"),
+            argnames: Some(&["pubname", "relid", "attrs", "qual"]),
+            ..*row
+        },
+        _ => ProcRow { ..*row },
+    }
+}
+
+/// Runs one of the functions in [`OIDS`], and returns its records.
+pub(crate) fn call(function: u32, arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
+    let row = builtin::proc_by_oid(function).map(signature);
+    let row = row.ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
+    let types = row.allargtypes.unwrap_or_default().get(row.argtypes.len()..).unwrap_or_default();
+    let record = |values: Vec<Value>| Value::Record(Box::new(Record::new(types.to_vec(), values)));
+    Ok(host.rows(row.name, arguments)?.into_iter().map(record).collect())
+}

@@ -1,0 +1,51 @@
+//! The built-in functions that return records about objects, publications and the running DDL command.
+
+use catalog::{
+    Address,
+    error::{SqlError, SqlResult},
+    large_object,
+    system::{
+        object_address::{self, PG_LARGEOBJECT},
+        pg_publication,
+    },
+};
+use pg::{Rows, Value};
+
+use super::host::SessionHost;
+
+impl SessionHost<'_> {
+    /// Returns the fields of the records that the function `name` returns.
+    pub(super) fn records(&self, name: &str, arguments: &[Value]) -> SqlResult<Rows> {
+        let catalog = self.function_catalog();
+        let identity = || {
+            let address = object_address::address_in(arguments);
+            let (kind, found) = object_address::identify(&catalog, address)?;
+            SqlResult::Ok((kind, if self.is_missing_large_object(address)? { None } else { found }))
+        };
+        match name {
+            "pg_identify_object" => Ok(vec![object_address::identity_values(identity()?)]),
+            "pg_identify_object_as_address" => Ok(vec![object_address::name_values(identity()?)]),
+            "pg_get_object_address" => {
+                let address = object_address::resolve(&catalog, &object_address::reference_in(arguments)?)?;
+                match self.is_missing_large_object(address)? {
+                    true => Err(large_object::missing(address.oid)),
+                    false => Ok(vec![object_address::address_values(address).to_vec()]),
+                }
+            }
+            "pg_get_publication_tables" => {
+                pg_publication::tables_of(&catalog, arguments.first().and_then(Value::as_str).unwrap_or_default())
+            }
+            "pg_event_trigger_ddl_commands" => self.session.borrow().executed_commands(name),
+            "pg_event_trigger_dropped_objects" => self.session.borrow().dropped_objects(name),
+            _ => Err(SqlError::unsupported(format!("the function {name}"))),
+        }
+    }
+
+    fn is_missing_large_object(&self, address: Address) -> SqlResult<bool> {
+        if address.class != PG_LARGEOBJECT {
+            return Ok(false);
+        }
+        let objects = self.guard.block_on(self.session.borrow_mut().large_objects())??;
+        Ok(self.guard.block_on(objects.metadata(address.oid))??.is_none())
+    }
+}
