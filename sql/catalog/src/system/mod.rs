@@ -12,6 +12,8 @@ mod cache;
 pub mod exclusions;
 pub mod functions;
 pub mod indexes;
+mod internal_objects;
+pub mod internal_triggers;
 pub mod object_address;
 pub mod opclasses;
 mod pg_attrdef;

@@ -52,6 +52,7 @@ pub mod membership;
 pub mod object;
 pub mod owner;
 pub mod partition;
+pub mod partition_constraint;
 pub mod partition_index;
 pub mod placement;
 pub mod policy;
@@ -72,6 +73,7 @@ pub mod template;
 pub mod truncate;
 pub mod type_name;
 pub mod typed_table;
+mod upgrade;
 pub mod validate;
 
 use std::{collections::BTreeMap, sync::Arc};
