@@ -79,8 +79,14 @@ impl CatalogChanges {
                 && matches!(&*object.name, "halfvec" | "ltree")
         };
         let is_extended = |object: &Object| object.kind.has_generated_definition() || !object.kind.has_sql_definition();
+        let annotates_constraint = |object: &Object| {
+            let is_annotation =
+                |text: &String| text.starts_with("COMMENT ON CONSTRAINT ") || text.ends_with(" NOT VALID");
+            object.kind == ObjectKind::Type && object.statements.iter().any(is_annotation)
+        };
         let roles = self.roles.as_deref();
         let uses = [
+            (Feature::ExtendedObjects, self.put_objects.iter().any(annotates_constraint)),
             (Feature::HashShardedIndexes, self.put.iter().any(is_sharded)),
             (Feature::ExtensionTypes, self.put_objects.iter().any(is_new_type)),
             (

@@ -23,7 +23,7 @@ use crate::{
     extensions,
     functions::{
         check_table, collations,
-        collations::Cases,
+        collations::CharacterRules,
         information_schema, json_rows,
         json_rows::{FORMS, Signature},
         partition_tree, record_functions, sizes,
@@ -130,6 +130,7 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (3296, Implementation::Called(|_, _| Ok(Value::Float8(0.0)))),
     (3715, Implementation::TextTokens),
     (3716, Implementation::TextTokens),
+    (super::float_moments::COMBINE, Implementation::Called(super::float_moments::combine)),
     (NUMBER_INPUT, Implementation::Called(pg15::number_input)),
     (1707, Implementation::Pg15(|arguments| pg15::rescaled(arguments, true))),
     (1709, Implementation::Pg15(|arguments| pg15::rescaled(arguments, false))),
@@ -533,9 +534,9 @@ pub(crate) fn call(
     }
     let oid = original(function);
     let (arguments, cases) = collations::of_call(function, arguments);
-    let is_c = cases == Cases::Ascii;
+    let is_c = cases == CharacterRules::Ascii;
     let call = &Call { args: call.args.get(..arguments.len()).unwrap_or(call.args), ..*call };
-    let arguments = if is_c { Cow::Borrowed(arguments) } else { regex_locale::arguments(oid, arguments)? };
+    let arguments = with_locale_pattern(oid, arguments, cases)?;
     let arguments = &*arguments;
     if regex_locale::takes_pattern(oid) {
         crate::parse::back_references::check(arguments)?;
@@ -550,7 +551,9 @@ pub(crate) fn call(
     };
     let value = match replacement(oid) {
         Some(Implementation::Text(_) | Implementation::Caseless) if is_c => newer()?,
-        Some(Implementation::Text(_)) if let (Cases::Of(collator), [Value::Text(text)]) = (cases, arguments) => {
+        Some(Implementation::Text(_))
+            if let (CharacterRules::Of(collator), [Value::Text(text)]) = (cases, arguments) =>
+        {
             Value::Text(match oid {
                 LOWER => collator.lower(text)?,
                 UPPER => collator.upper(text)?,
@@ -624,11 +627,20 @@ fn in_hash_partition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     Ok(Value::Bool(partition_keys::hash(key)? % modulus == remainder))
 }
 
+/// Returns the arguments of a function, with its regular expression, if any, adapted to the character classes of `rules`.
+fn with_locale_pattern(function: u32, arguments: &[Value], rules: CharacterRules) -> Result<Cow<'_, [Value]>> {
+    match rules {
+        CharacterRules::Ascii => Ok(Cow::Borrowed(arguments)),
+        CharacterRules::Of(collator) => regex_locale::pattern_arguments(function, arguments, collator.is_icu()),
+        CharacterRules::Unicode => regex_locale::arguments(function, arguments),
+    }
+}
+
 /// Lower-cases the operands of ILIKE, for the rupg library's version of it, which knows only ASCII letters.
-fn lowered(operands: &[Value], cases: Cases) -> Result<Vec<Value>> {
+fn lowered(operands: &[Value], cases: CharacterRules) -> Result<Vec<Value>> {
     let one = |value: &Value| match (value, cases) {
-        (Value::Text(text), Cases::Unicode) => Ok(Value::Text(text.chars().map(text_search::lower).collect())),
-        (Value::Text(text), Cases::Of(collator)) => collator.lower(text).map(Value::Text),
+        (Value::Text(text), CharacterRules::Unicode) => Ok(Value::Text(text.chars().map(text_search::lower).collect())),
+        (Value::Text(text), CharacterRules::Of(collator)) => collator.lower(text).map(Value::Text),
         _ => Ok(value.clone()),
     };
     operands.iter().map(one).collect()
@@ -685,7 +697,7 @@ fn elements(arguments: &[Value]) -> Result<Vec<Value>> {
 
 /// Evaluates `text op ANY (patterns)` or `text op ALL (patterns)`. The arguments are the text, the pattern array, the
 /// oid of the operator's function, and a flag that is true for ANY.
-fn match_array(call: &Call<'_>, arguments: &[Value], cases: Cases) -> Result<Value> {
+fn match_array(call: &Call<'_>, arguments: &[Value], cases: CharacterRules) -> Result<Value> {
     let [text, Value::Array(patterns), Value::Oid(function), Value::Bool(any)] = arguments else {
         return Ok(Value::Null);
     };
@@ -696,9 +708,9 @@ fn match_array(call: &Call<'_>, arguments: &[Value], cases: Cases) -> Result<Val
             result = Value::Null;
             continue;
         };
-        let (pair, is_c) = ([text.clone(), pattern.clone()], cases == Cases::Ascii);
+        let pair = [text.clone(), pattern.clone()];
         let pair = if ILIKE.contains(function) { lowered(&pair, cases)? } else { pair.into() };
-        let pair = if is_c { Cow::Borrowed(&pair[..]) } else { regex_locale::arguments(*function, &pair)? };
+        let pair = with_locale_pattern(*function, &pair, cases)?;
         if regex_locale::takes_pattern(*function) {
             crate::parse::back_references::check(&pair)?;
         }
@@ -711,11 +723,7 @@ fn match_array(call: &Call<'_>, arguments: &[Value], cases: Cases) -> Result<Val
 
 /// Upper-cases a letter like `towupper`, which always returns one character: ß is unchanged.
 fn upper(letter: char) -> char {
-    let mut upper = letter.to_uppercase();
-    match (upper.next(), upper.next()) {
-        (Some(one), None) => one,
-        _ => letter,
-    }
+    crate::collation::LetterRules::Unicode.upper(letter)
 }
 
 fn capitalized(text: &str) -> String {
