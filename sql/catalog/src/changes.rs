@@ -78,7 +78,9 @@ impl CatalogChanges {
                 && object.extension.is_some()
                 && matches!(&*object.name, "halfvec" | "ltree")
         };
-        let is_extended = |object: &Object| object.kind.has_generated_definition() || !object.kind.has_sql_definition();
+        let is_extended = |object: &Object| {
+            (object.kind.has_generated_definition() && object.is_bindable()) || !object.kind.has_sql_definition()
+        };
         let annotates_constraint = |object: &Object| {
             let is_annotation =
                 |text: &String| text.starts_with("COMMENT ON CONSTRAINT ") || text.ends_with(" NOT VALID");

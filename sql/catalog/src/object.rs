@@ -119,7 +119,7 @@ impl ObjectDescriptor {
     pub fn is_gone(&self) -> bool {
         self.kind == ObjectKind::Schema && self.statements.is_empty()
     }
-    /// The access method of an operator class.
+    /// The access method of an extension's operator class.
     pub fn access_method(&self) -> &str {
         let text = self.statements.first().map_or("", String::as_str);
         text.split_once(" USING ").and_then(|(_, rest)| rest.split_whitespace().next()).unwrap_or_default()
@@ -193,6 +193,7 @@ const KINDS: &[ObjectKind] = &[
     ObjectKind::Statistics,
     ObjectKind::TextSearchConfiguration,
     ObjectKind::TextSearchDictionary,
+    ObjectKind::OperatorFamily,
     ObjectKind::Publication,
     ObjectKind::PublishedTable,
     ObjectKind::PublishedSchema,
