@@ -2,12 +2,13 @@
 
 use rupg_common::Result;
 
-use super::{Collator, Provider};
+use super::{Collator, LocaleProvider};
 use crate::parse::parsed::not_yet;
 
 impl Collator {
-    fn is_icu(self) -> bool {
-        self.definition().is_some_and(|own| own.provider == Provider::Icu)
+    /// Returns true for a collator of ICU, as opposed to one of a locale of the C library.
+    pub(crate) fn is_icu(self) -> bool {
+        self.definition().is_some_and(|own| own.provider == LocaleProvider::Icu)
     }
 
     fn language(self) -> &'static str {
