@@ -75,6 +75,7 @@ fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &Table
 fn push_index(rows: &mut SystemTable, table: &TableDescriptor, index: &indexes::Index<'_>) {
     for ((number, column), name) in (1u32..).zip(&index.columns).zip(index.attribute_names(table)) {
         push_attribute(rows, index.oid, number, &ColumnDescriptor::new(number, name, column.column_type));
+        rows.amend(&[("attstattarget", int4(table.index_statistics_target(index.oid, number as usize - 1)))]);
     }
 }
 
