@@ -75,6 +75,7 @@ fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &Table
 fn push_index(rows: &mut SystemTable, table: &TableDescriptor, index: &indexes::Index<'_>) {
     for ((number, column), name) in (1u32..).zip(&index.columns).zip(index.attribute_names(table)) {
         push_attribute(rows, index.oid, number, &ColumnDescriptor::new(number, name, column.column_type));
+        rows.amend(&[("attstattarget", int4(table.index_statistics_target(index.oid, number as usize - 1)))]);
     }
 }
 
@@ -198,6 +199,9 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
                 rows.amend(&[("attcollation", super::table::oid(pg::collation::C))]);
             }
         }
+        if !relation.is_view {
+            push_all(&mut rows, relation.oid, &SYSTEM_COLUMNS);
+        }
     }
     for index in super::system_indexes::ALL.iter() {
         for (number, (name, of)) in (1..).zip(index.columns()) {
@@ -206,9 +210,6 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
             if oids::collation_of(column_type.pg_type) != 0 {
                 rows.amend(&[("attcollation", oid(pg::collation::C))]);
             }
-        }
-        if !relation.is_view {
-            push_all(&mut rows, relation.oid, &SYSTEM_COLUMNS);
         }
     }
     ToastTable::of_system_tables().for_each(|toast| push_toast(&mut rows, toast));

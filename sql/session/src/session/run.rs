@@ -98,7 +98,7 @@ impl Session {
         self.transaction.was_ended_by_procedure = false;
         self.transaction.nextval_calls = 0;
         self.transaction.routines.ddl_commands.clear();
-        self.transaction.cumulative = None;
+        self.transaction.cumulative.begin_statement();
         self.deadline =
             self.settings.typed.statement_timeout.map(|timeout| self.gateway.config().clock.now() + timeout);
         self.backend.advisory.check()
