@@ -104,7 +104,12 @@ pub async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Records a login attempt, and waits as long as the failed ones before it require. Fails with 28000 after too many.
-async fn count_attempt(throttle: &Mutex<Throttle>, address: std::net::IpAddr, user: &str, is_right: bool) -> Result<(), SqlError> {
+async fn count_attempt(
+    throttle: &Mutex<Throttle>,
+    address: std::net::IpAddr,
+    user: &str,
+    is_right: bool,
+) -> Result<(), SqlError> {
     let wait = throttle.lock().attempt(SystemClock.now(), address, user, is_right);
     let too_many =
         || SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, "too many failed logins, try again later");
@@ -120,7 +125,7 @@ fn wrong_password(user: &str) -> StartupFailure {
     StartupFailure::Refused(SqlError::new(SqlState::INVALID_PASSWORD, message))
 }
 
-/// Reads the client's next SASL or password message. Any other message is refused unread, since the client is unauthenticated.
+/// Reads the client's next SASL or password message. Refuses any other unread, since the client is unauthenticated.
 async fn response<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut MessageStream<S>,
 ) -> Result<PasswordMessageFamily, StartupFailure> {

@@ -53,7 +53,7 @@ impl CatalogSnapshot {
     }
 
     /// Returns the ids of the user-defined collations that a stored definition names.
-    pub(crate) fn collations_in(&self, text: &str) -> Vec<u32> {
+    pub fn collations_in(&self, text: &str) -> Vec<u32> {
         let is_collation = |id: &u32| self.object(*id).is_some_and(|object| object.kind == ObjectKind::Collation);
         pg::aliases::ids(text).into_iter().filter(is_collation).collect()
     }

@@ -99,7 +99,7 @@ impl CatalogSnapshot {
         found
     }
 
-    /// Checks that subscribers could apply an UPDATE or DELETE of the table. Fails with 55000 if it is published without
+    /// Checks that subscribers could apply an UPDATE or DELETE. Fails with 55000 if the table is published without
     /// a replica identity, and with 42P10 if a row filter or a column list does not fit the replica identity.
     pub fn check_replica_identity(&self, table: &TableDescriptor, operation: Operation) -> SqlResult<()> {
         let (verb, plural, gerund) = match operation {

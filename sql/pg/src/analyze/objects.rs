@@ -83,7 +83,7 @@ pub enum ObjectKind {
 }
 
 impl ObjectKind {
-    /// Returns false for the kinds that are stored as fields instead of SQL statements, and are unknown to the analyser.
+    /// Returns false for the kinds that are stored as fields instead of SQL, and are unknown to the analyser.
     pub fn has_sql_definition(self) -> bool {
         use ObjectKind::{EventTrigger, Publication, PublishedSchema, PublishedTable};
         !matches!(self, Publication | PublishedTable | PublishedSchema | EventTrigger)

@@ -147,7 +147,7 @@ fn renamed(rename: &RenameStmt) -> Option<ObjectReference> {
     }
 }
 
-/// Returns the object that a CREATE leaves behind, if it may have no new catalog record of its own. For an index, returns
+/// Returns the object that a CREATE leaves behind, if it may have no new catalog record. For an index, returns
 /// its table.
 fn replaced(node: &Node) -> Option<ObjectReference> {
     match node {

@@ -41,7 +41,9 @@ impl Verifier {
     /// Returns true if this is the verifier of the empty password (RFC 5802, section 3).
     pub(crate) fn is_of_empty_password(&self) -> bool {
         let mac = |key: &[u8], data: &[u8]| {
-            Hmac::<Sha256>::new_from_slice(key).map(|mac| mac.chain_update(data).finalize().into_bytes().to_vec()).unwrap_or_default()
+            Hmac::<Sha256>::new_from_slice(key)
+                .map(|mac| mac.chain_update(data).finalize().into_bytes().to_vec())
+                .unwrap_or_default()
         };
         let (mut block, mut salted) = ([&self.salt[..], &1_u32.to_be_bytes()[..]].concat(), [0_u8; HASH_BYTES]);
         for _ in 0..self.iterations.min(MAX_CHECKED_ITERATIONS) {
@@ -86,7 +88,7 @@ impl fmt::Debug for Verifier {
     }
 }
 
-/// A password as PostgreSQL stores it under `password_encryption = md5`: `md5`, and the hash of the password followed by
+/// A password as stored under `password_encryption = md5`: `md5`, and the hash of the password followed by
 /// the role's name.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Md5Hash(String);
@@ -99,7 +101,8 @@ impl Md5Hash {
 
     /// Returns `None` unless `text` has the form of such a hash.
     pub fn parse(text: &str) -> Option<Self> {
-        let is_hash = |hash: &str| hash.len() == 32 && hash.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+        let is_hash =
+            |hash: &str| hash.len() == 32 && hash.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
         text.strip_prefix("md5").is_some_and(is_hash).then(|| Md5Hash(text.to_owned()))
     }
 
