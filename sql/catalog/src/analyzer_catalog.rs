@@ -142,6 +142,30 @@ pub fn about(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatal
     group(vec![id], snapshot).map(|group| Arc::clone(&group.kept.names))
 }
 
+/// Like [`about`] for a view, but also with the rules and triggers of the view and of the relations that it reads.
+pub fn with_rules(view: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
+    let mut wanted = RequestedObjects { writes: true, constraints: false, ..RequestedObjects::defining("", snapshot) };
+    wanted.by_id(view);
+    wanted.follow();
+    wanted.names()
+}
+
+impl CatalogSnapshot {
+    /// Returns a rule's `ev_enabled`: `O` (origin), `R` (replica), `A` (always) or `D` (disabled).
+    pub fn rule_state(&self, rule: &Object) -> &str {
+        let table = rule.rule_of.and_then(|id| self.by_id(id));
+        table
+            .and_then(|table| table.annotation(crate::descriptor::annotation::AnnotationKind::RuleState, rule.id))
+            .unwrap_or("O")
+    }
+
+    /// Returns whether a rule applies under the session's `session_replication_role`.
+    fn rule_fires(&self, rule: &Object) -> bool {
+        let is_replica = self.searched().actor.replica;
+        matches!((self.rule_state(rule), is_replica), ("A", _) | ("O", false) | ("R", true))
+    }
+}
+
 /// A batch of objects or tables that share one catalog for the SQL analyser. Of a table, that catalog holds only the
 /// columns.
 pub struct Group {
@@ -395,7 +419,7 @@ impl<'a> RequestedObjects<'a> {
     }
 
     fn object(&mut self, object: &'a Object) {
-        let is_off = object.kind == ObjectKind::Rule && self.runs && self.snapshot.searched().actor.replica;
+        let is_off = object.kind == ObjectKind::Rule && self.runs && !self.snapshot.rule_fires(object);
         if is_off || object.kind == ObjectKind::Note || self.objects.insert(object.id, object).is_some() {
             return;
         }
@@ -761,8 +785,10 @@ fn unique_keys(table: &TableDescriptor, visible: &[usize]) -> Vec<UniqueKey> {
             definition: None,
         })
     };
-    let uniques = table.indexes.iter().filter(|index| index.unique && index.public).filter_map(unique);
-    let on_expressions = table.expression_indexes.iter().filter(|index| index.unique).map(|index| UniqueKey {
+    let uniques =
+        table.indexes.iter().filter(|index| index.unique && table.is_valid_index(index.id)).filter_map(unique);
+    let on_expressions = table.expression_indexes.iter().filter(|index| index.unique && table.is_valid_index(index.id));
+    let on_expressions = on_expressions.map(|index| UniqueKey {
         oid: oids::of(index.id),
         name: index.name.clone(),
         columns: Vec::new(),

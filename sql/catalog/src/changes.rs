@@ -91,8 +91,16 @@ impl CatalogChanges {
             (Feature::NamespaceGrants, roles.is_some_and(|roles| !roles.namespace_grants.is_empty())),
             (Feature::ExtendedObjects, self.put_objects.iter().any(|object| object.kind.has_generated_definition())),
             (Feature::Collations, self.uses_collations()),
+            (Feature::ExtendedObjects, self.has_rule_properties()),
         ];
         uses.into_iter().filter_map(|(feature, is_used)| is_used.then_some(feature)).collect()
+    }
+
+    /// Returns true if some rule is disabled or has a comment.
+    fn has_rule_properties(&self) -> bool {
+        let state = crate::descriptor::annotation::AnnotationKind::RuleState;
+        self.put.iter().any(|table| table.family.has_annotation(state))
+            || self.put_objects.iter().any(|object| object.kind == ObjectKind::Rule && object.statements.len() > 1)
     }
 
     fn uses_collations(&self) -> bool {

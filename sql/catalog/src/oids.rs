@@ -70,6 +70,16 @@ pub fn primary_constraint(table: &TableDescriptor) -> u32 {
     pg::oids::oid_beside(table.id, 1)
 }
 
+/// Returns the oid of a table's index with this id, which may be [`PRIMARY_INDEX`].
+pub fn index(table: &TableDescriptor, id: u32) -> u32 {
+    if id == PRIMARY_INDEX { primary_index(table) } else { of(id) }
+}
+
+/// Returns the oid of the PRIMARY KEY or UNIQUE constraint that a table's index with this id belongs to.
+pub fn key_constraint(table: &TableDescriptor, id: u32) -> u32 {
+    if id == PRIMARY_INDEX { primary_constraint(table) } else { of(id) + 1 }
+}
+
 /// Returns the oid of the UNIQUE constraint that an index belongs to.
 pub fn unique_constraint(index: &IndexDescriptor) -> u32 {
     pg::oids::oid_of(index.id) + 1

@@ -90,7 +90,11 @@ impl<'a> DropClosure<'a> {
                 return self.visit(address, how, cause);
             }
             Some(owner) if self.named.iter().any(|named| named.covers(owner)) => return Ok(()),
-            Some(owner) => return Err(self.required(address, owner)),
+            Some(owner) => {
+                let above =
+                    self.graph.dependencies(address).into_iter().find(|row| row.kind == DependencyKind::PartitionPri);
+                return Err(self.required(address, above.map_or(owner, |row| row.referenced)));
+            }
             None => self.reached.insert(address, how),
         };
         let mut dependents = self.graph.dependents(address);

@@ -8,12 +8,14 @@
 //! Dependencies are not stored. They are derived from the descriptors, so no statement has to maintain them.
 
 mod closure;
+mod of_index;
 mod of_object;
 mod of_table;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use closure::DropClosure;
+pub use of_index::{index_links, index_tree};
 pub use of_table::{PartitionMember, partition_members};
 use pg::{
     Dependency, DependencyKind,

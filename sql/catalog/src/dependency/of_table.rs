@@ -115,6 +115,9 @@ impl DependencyCollector<'_> {
             self.rows.add(own, Auto, columns(table, read));
         } else {
             self.over(own, texts().flat_map(|text| table.read_by(text)).chain(included));
+            let has_column =
+                !clauses.included.is_empty() || index.keys.iter().any(|key| table.key_column(key).is_some());
+            self.rows.add(own, Auto, (!has_column).then(|| table.address()));
         }
         texts().for_each(|text| self.named_in(own, TextKind::Expression, text));
         let classes = index.keys.iter().zip(&clauses.keys).filter_map(|(key, clauses)| {
@@ -172,21 +175,13 @@ pub struct PartitionMember {
 pub fn partition_members(catalog: &CatalogSnapshot, table: &TableDescriptor) -> Vec<PartitionMember> {
     let Some(parent) = catalog.partitioned(table.id) else { return Vec::new() };
     let (mut indexes, mut constraints) = (Vec::new(), Vec::new());
-    if table.primary_key.is_some() && parent.primary_key.is_some() {
-        indexes.push([table, parent].map(oids::primary_index));
-        constraints.push([table, parent].map(oids::primary_constraint));
+    for link in super::index_links(catalog, table) {
+        indexes.push([oids::index(table, link.own), oids::index(parent, link.above)]);
+        if table.is_key_index(link.own) && parent.is_key_index(link.above) {
+            constraints.push([oids::key_constraint(table, link.own), oids::key_constraint(parent, link.above)]);
+        }
     }
     let is_free = |taken: &[[u32; 2]], id: u32| taken.iter().all(|[own, _]| *own != oids::of(id));
-    for above in &parent.indexes {
-        let own = table.indexes.iter().find(|own| own.is_like((table, parent), above) && is_free(&indexes, own.id));
-        let Some(own) = own else { continue };
-        indexes.push([own.id, above.id].map(oids::of));
-        constraints.extend(own.constraint.then(|| [own, above].map(oids::unique_constraint)));
-    }
-    for above in &parent.expression_indexes {
-        let own = table.expression_indexes.iter().find(|own| own.is_like(above) && is_free(&indexes, own.id));
-        indexes.extend(own.map(|own| [own.id, above.id].map(oids::of)));
-    }
     for above in &parent.foreign_keys {
         let alike = table
             .foreign_keys

@@ -49,6 +49,16 @@ pub enum AnnotationKind {
     KeyIncluded = 23,
     /// The oid of the composite type of a typed table (`reloftype`).
     OfType = 30,
+    /// The indexes of a partition that are attached to indexes of its parent; see
+    /// [`TableDescriptor::stored_index_links`].
+    IndexLinks = 70,
+    /// Marks an index of a partitioned table as invalid, because some partition has no valid index attached to it. The
+    /// annotation has no value.
+    IncompleteIndex = 71,
+    /// Marks a partition's index that was created as a copy of its parent's. The annotation has no value.
+    InheritedIndex = 72,
+    /// A rule's `ev_enabled`, unless it is `O`. The annotation's `part` is the rule's object id.
+    RuleState = 73,
 }
 
 /// The `part` value for an annotation on the table as a whole. Any other `part` is the id of a column, an index or a
@@ -71,6 +81,13 @@ impl TableRelationships {
     /// Returns true if some part of the table has an annotation of this kind.
     pub(crate) fn has_annotation(&self, topic: AnnotationKind) -> bool {
         self.annotations.range(key(topic, 0)..=key(topic, u32::MAX)).next().is_some()
+    }
+
+    /// Moves each annotation of this kind to the part that `new_part` returns for its present one.
+    pub fn renumber_annotations(&mut self, topic: AnnotationKind, new_part: impl Fn(u32) -> u32) {
+        let moved = |own: u64| if own >> 32 == topic as u64 { key(topic, new_part(own as u32)) } else { own };
+        let all = std::mem::take(&mut self.annotations);
+        self.annotations = all.into_iter().map(|(own, text)| (moved(own), text)).collect();
     }
 
     /// Removes the annotations of this kind for which `is_removed` holds.

@@ -3,6 +3,7 @@
 pub mod annotation;
 pub mod callable;
 pub mod foreign_key;
+pub mod index_links;
 pub mod relationships;
 
 use std::sync::Arc;

@@ -88,9 +88,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_collation_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("pg_column_is_updatable", |names, a| match names.table_of(&a[0]) {
         Some(table) => Ok(Datum::Bool(table.family.materialized.is_none() && a[1].as_i64() > Some(0))),
-        None => {
-            names.inquire(COLUMN_IS_UPDATABLE, &a[0], &[&[Datum::Oid(number(&a[0]).unwrap_or(0))], &a[1..]].concat())
-        }
+        None => names.is_updatable(COLUMN_IS_UPDATABLE, a),
     }),
     ("pg_conversion_is_visible", |_, _| Ok(Datum::Bool(true))),
     ("pg_describe_object", |names, a| {
@@ -165,7 +163,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_relation_is_publishable", |_, _| Ok(Datum::Bool(false))),
     ("pg_relation_is_updatable", |names, a| match names.table_of(&a[0]) {
         Some(table) => Ok(Datum::Int4(if table.family.materialized.is_none() { ALL_CHANGES } else { 0 })),
-        None => names.inquire(RELATION_IS_UPDATABLE, &a[0], &[Datum::Oid(number(&a[0]).unwrap_or(0)), a[1].clone()]),
+        None => names.is_updatable(RELATION_IS_UPDATABLE, a),
     }),
     ("pg_statistics_obj_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("pg_table_is_visible", |names, a| Ok(Datum::Bool(names.is_visible(&a[0])))),
@@ -262,8 +260,8 @@ pub fn shown(snapshot: &CatalogSnapshot, what: DefinitionFunction, arguments: &[
     }
 }
 
-/// Returns the stored SQL text of a rule or function, as a fallback if deparsing is not possible. That happens for a
-/// function body with DML, and for a rule with a clause that the deparser would drop.
+/// Returns the stored SQL text of a rule or function, which has the same meaning as the deparsed one. It keeps a dump
+/// complete if the definition cannot be analysed any more.
 fn stored_text(what: DefinitionFunction, object: &Object) -> Option<String> {
     let mut statements = object.statements.iter().filter(|text| !pg::definitions::is_comment(text));
     match what {
@@ -448,6 +446,28 @@ impl FunctionCatalog {
                 values::datum(texts, PgType::from_oid(pg::oid::TEXT_ARRAY).unwrap_or(PgType::Unknown).plain())?
             }
             Value::Text(text) => Datum::text(text),
+            _ => Datum::Null,
+        })
+    }
+
+    /// Calls `pg_relation_is_updatable` or `pg_column_is_updatable` for a relation that is no table. The last argument
+    /// says whether INSTEAD OF triggers count.
+    fn is_updatable(&self, function: u32, arguments: &[Datum]) -> SqlResult<Datum> {
+        let oid = number(&arguments[0]).unwrap_or(0);
+        let mut names = match pg::oids::object_of(oid).and_then(|id| self.0.object(id)) {
+            Some(view) => Arc::unwrap_or_clone(analyzer_catalog::with_rules(view.id, &self.0)?),
+            None => pg::AnalyzerCatalog::new(),
+        };
+        if is_true(arguments.last()) {
+            names.add_rules_for_instead_triggers()?;
+        }
+        let mut all = vec![Value::Oid(oid)];
+        for datum in &arguments[1..] {
+            all.push(values::value(datum, datum.pg_type().plain())?);
+        }
+        Ok(match names.inquire(function, &all, &self.schemas())? {
+            Value::Bool(truth) => Datum::Bool(truth),
+            Value::Int4(events) => Datum::Int4(events),
             _ => Datum::Null,
         })
     }

@@ -212,5 +212,7 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
         let relation = Relation { oid, name, namespace, kind, method, columns, family, ..Relation::default() };
         push_relation(rows, &Relation { persistence, options, ..relation });
         rows.amend(&[("relispartition", truth(members.iter().any(|member| member.own.oid == oid)))]);
+        let has_members = |id: u32| crate::dependency::index_tree(snapshot, table, id).len() > 1;
+        rows.amend(&[("relhassubclass", truth(partitioned && table.index_id(name).is_some_and(has_members)))]);
     }
 }

@@ -43,7 +43,10 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("confmatchtype", text(" ")),
             ("coninhcount", int4(parents as i32)),
             ("conislocal", truth(is_local)),
-            ("connoinherit", truth(check.map_or(parents == 0, |check| check.no_inherit))),
+            (
+                "connoinherit",
+                truth(check.map_or_else(|| !is_copy_of_key(table, name, parents), |check| check.no_inherit)),
+            ),
             ("conkey", columns),
             ("conbin", check.map_or(Datum::Null, |_| text(expression_of(id)))),
             ("conexclop", exclusions::operators(table, id)),
@@ -76,6 +79,14 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     }
     rows.extend(user_objects::of_types(snapshot, &rows, "pg_constraint")?);
     Ok(rows)
+}
+
+/// Returns whether the key constraint `name`, which has this many parents, was created as a copy of a partitioned
+/// table's.
+fn is_copy_of_key(table: &TableDescriptor, name: &str, parents: usize) -> bool {
+    let is_marked =
+        table.index_id(name).is_some_and(|id| table.annotation(AnnotationKind::InheritedIndex, id).is_some());
+    is_marked || (parents > 0 && table.stored_index_links().is_none())
 }
 
 fn push_foreign_key(

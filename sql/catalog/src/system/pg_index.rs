@@ -59,6 +59,7 @@ fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescrip
     let said = |shown: Option<&ShownExpression>| {
         shown.map_or(Datum::Null, |shown| text(format!("{}{FORMS}{}", shown.plain, shown.pretty)))
     };
+    let id = table.index_id(index.name).unwrap_or_default();
     let is_chosen = |topic| truth(table.annotation(topic, WHOLE).is_some_and(|said| said.parse() == Ok(index.oid)));
     rows.push(&[
         ("indexrelid", oid(index.oid)),
@@ -71,9 +72,9 @@ fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescrip
         ("indisexclusion", truth(index.on_expressions.is_some_and(|own| own.exclusion.is_some()))),
         ("indimmediate", truth(index.immediate)),
         ("indisclustered", is_chosen(AnnotationKind::Cluster)),
-        ("indisvalid", truth(index.valid && (index.primary || indexes::covers_partitions(snapshot, table, index.oid)))),
+        ("indisvalid", truth(table.is_valid_index(id) && indexes::covers_partitions(snapshot, table, index.oid))),
         ("indcheckxmin", truth(false)),
-        ("indisready", truth(true)),
+        ("indisready", truth(table.is_ready_index(id))),
         ("indislive", truth(true)),
         ("indisreplident", is_chosen(AnnotationKind::ReplicaIdentity)),
         ("indkey", vector(index.columns.iter().map(|column| column.number))),

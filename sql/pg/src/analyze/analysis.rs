@@ -10,7 +10,13 @@ use rupg_types::{Value, oid};
 
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
-    analyze::{binding::BoundRules, compat::column_privileges, privileges, privileges::Authorship, row_security},
+    analyze::{
+        binding::{BoundRules, Product},
+        compat::column_privileges,
+        privileges,
+        privileges::Authorship,
+        row_security,
+    },
     compat::{column_definitions, function_alias, group_keys, merge_target, pg15, row_domains, wait_policy},
     extensions::base_type,
     functions::{collations, overrides},
@@ -45,15 +51,10 @@ fn has_rules(names: &AnalyzerCatalog) -> bool {
 }
 
 /// Fails with 0A000 for writes whose rewrite rules (CREATE RULE) FlareDB would otherwise silently skip: a write inside
-/// WITH or inside a function, and MERGE.
+/// WITH or inside a function.
 fn check_rules(node: &mut Node, runtime: &Runtime<'_>) -> Result<()> {
-    let merges = matches!(node, Node::MergeStmt(_));
-    if merges || rupg_analyze::query_rewrite(node, runtime)?.is_some() {
-        return Err(not_yet(if merges {
-            "MERGE of tables with rules"
-        } else {
-            "a write inside WITH or a function to a table with rules"
-        }));
+    if rupg_analyze::query_rewrite(node, runtime)?.is_some() {
+        return Err(not_yet("a write inside WITH or a function to a table with rules"));
     }
     let mut inner = Vec::new();
     in_lists::children(node, &mut inner);
@@ -265,8 +266,8 @@ impl Statement {
         let returning = rules.take_returning(node.to_mut(), &parameters).map_err(pg15::worded)?;
         let Some(mut products) = rules.rewrite(&node).map_err(pg15::worded)? else { return Ok(None) };
         returning.iter().try_for_each(|clause| clause.attach(&mut products))?;
-        let statement = |product: &rupg_analyze::Product| {
-            let query = rules.analyse(|runtime| rupg_analyze::analyze_product(product, runtime, &parameters));
+        let statement = |product: &Product| {
+            let query = rules.analyse(|runtime| product.analyse(runtime, &parameters));
             let mut query = query.map_err(pg15::worded)?;
             let authorship = rules.assign_privileges(&node, product, &mut query)?;
             returning.iter().filter(|_| product.sets_tag).try_for_each(|clause| clause.complete(&mut query))?;
@@ -274,16 +275,13 @@ impl Statement {
             let analysed = Self::analysed(parsed, &names, facts, declared, &authorship, |_| {
                 wait_policy::restore(query, &product.stmt, names.catalog())
             })?;
-            match &analysed.query.write {
-                Some(_) => Ok((analysed, product.sets_tag)),
-                None => Err(not_yet("a rule that reads rows and writes none")),
-            }
+            Ok((analysed, product.sets_tag))
         };
         let statements = products.iter().map(statement).collect::<Result<_>>()?;
         // Take the parameter types from the original statement, because the rules may drop every use of a parameter.
         let original = rupg_analyze::analyze(&node, &Runtime::naming(facts, &names), &parameters);
         let types = original.map_or_else(|_| declared.to_vec(), |query| query.params);
-        Ok(Some((statements, types, rupg_analyze::copy_rules_error(&products))))
+        Ok(Some((statements, types, Product::copy_error(&products))))
     }
 
     fn analysed(
@@ -321,6 +319,9 @@ impl Statement {
         authorship: &Authorship,
     ) -> Result<Self> {
         nested_aggregate(&query).map_or(Ok(()), Err)?;
+        if !matches!(authorship, Authorship::Rules { .. }) {
+            crate::compat::view_defaults::check(&query, runtime)?;
+        }
         let mut refusal = None;
         if let Some(authority) = runtime.authority() {
             names.apply_casts(&mut query);
@@ -354,6 +355,12 @@ impl Statement {
         let statement = Statement { query, names, refusal, collations };
         statement.check()?;
         Ok(statement)
+    }
+
+    /// Returns whether a statement that rules have produced is an action that returns rows: a SELECT or VALUES.
+    pub fn is_select_action(&self) -> bool {
+        let is_notify = self.query.targets.first().is_some_and(|own| own.name == crate::compat::rule_notify::MARKER);
+        self.query.write.is_none() && !is_notify
     }
 
     /// Checks the parameters against their domains' constraints. Fails with 23502 or 23514 for a violation.

@@ -56,7 +56,7 @@ impl AnalyzerCatalog {
         if matches!(&parsed.node, Node::CreateStatsStmt(create) if create.defnames.is_empty()) {
             return Err(Error::new(SqlState::SYNTAX_ERROR, "CREATE STATISTICS requires a name"));
         }
-        if self.run_text_search_statement(&parsed.node, facts)? {
+        if self.run_text_search_statement(&parsed.node, facts)? || self.run_rule_statement(&parsed.node, facts)? {
             return Ok(Some(Vec::new()));
         }
         self.run_cast_statement(&parsed.node, facts)

@@ -18,6 +18,7 @@ pub mod qualifiers;
 mod renamed_labels;
 pub(crate) mod row_security;
 mod row_versions;
+mod rule_statements;
 pub mod securables;
 pub(crate) mod sql_body;
 pub mod system_rows;

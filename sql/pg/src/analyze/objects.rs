@@ -482,6 +482,9 @@ impl AnalyzerCatalog {
                 _ => {}
             }
         }
+        if matches!(parsed.node, Node::RuleStmt(_)) {
+            defined.changed.iter().chain([&id]).try_for_each(|rule| self.check_rule_returning(*rule, facts))?;
+        }
         let objects = defined.changed.clone().into_iter().chain([id]).filter_map(|id| seen(self.catalog(), id));
         let mut schemas = objects.filter_map(|object| self.catalog().schema_by_name(&object.schema));
         match schemas.find(|schema| crate::catalog::aliases::object_of(schema.oid).is_some()) {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rupg_analyze::{FromItem, Query};
+use rupg_analyze::{Expr, ExprKind, FromItem, Query};
 
 use crate::parse::walk::visit_mut;
 
@@ -13,6 +13,33 @@ pub(crate) fn make_unique(query: &mut Query) {
         if query.from.iter().any(has_computed_column) {
             let mut taken = BTreeSet::new();
             query.from.iter_mut().for_each(|item| number(item, BTreeMap::new(), &mut taken));
+        }
+    });
+}
+
+/// Keeps a USING column with an implicit cast recognisable in the select list of a set operation's branch. The deparser
+/// strips that cast, and would then show the column of one side.
+pub(crate) fn keep_in_set_operations(query: &mut Query) {
+    visit_mut(query, &mut |query| {
+        if query.set_op.is_none() {
+            return;
+        }
+        for branch in query.relations.iter_mut().filter_map(|relation| relation.subquery.as_deref_mut()) {
+            let Query { from, targets, .. } = branch;
+            for item in from {
+                let FromItem::Join(join) = item else { continue };
+                let is_plain = join.alias.is_none();
+                for merged in join.merged.iter_mut().filter(|own| is_plain && !own.strip_implicit().same(own)) {
+                    let kept = Expr::new(ExprKind::Coalesce(vec![merged.clone()]), merged.ty);
+                    let mut is_shown = false;
+                    for target in targets.iter_mut().filter(|target| target.expr.same(merged)) {
+                        (target.expr, is_shown) = (kept.clone(), true);
+                    }
+                    if is_shown {
+                        *merged = kept;
+                    }
+                }
+            }
         }
     });
 }

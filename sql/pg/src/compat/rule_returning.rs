@@ -87,6 +87,23 @@ pub(crate) fn correct(rule: &mut RuleStmt, tokens: &Tokens<'_>, edits: &mut Edit
     Some(())
 }
 
+/// Returns the tokens of each action of the CREATE RULE that contains token `inside` before its keyword DO.
+pub(crate) fn action_ranges(tokens: &Tokens<'_>, inside: usize) -> Vec<Range<usize>> {
+    let keyword = tokens.until(inside, &["do"]);
+    let mut at = keyword + 1 + usize::from(tokens.is(keyword + 1, &["also", "instead"]));
+    // Skip the parenthesis that opens a list of actions, but not one that opens the first query of a set operation, as
+    // in `(SELECT …) UNION …`.
+    let (end, first_end) = (tokens.until(at, &[]), tokens.until(at + 1, &[]));
+    at += usize::from(tokens.word(at) == "(" && (tokens.word(first_end) == ";" || first_end + 1 == end));
+    let mut actions = Vec::new();
+    while at < end && tokens.word(at) != ")" && !tokens.is(at, &["nothing"]) {
+        let next = tokens.until(at, &[]);
+        actions.extend(Some(at..next).filter(|action| !action.is_empty()));
+        at = next + 1;
+    }
+    actions
+}
+
 /// Returns whether these tokens are the marked action.
 pub(crate) fn is_marked(tokens: &Tokens<'_>, mut action: Range<usize>) -> bool {
     tokens.is(action.start, &["select"]) && action.any(|at| tokens.word(at) == MARKER)

@@ -340,6 +340,10 @@ fn schema_elements(text: &str) -> Result<Vec<String>> {
     let mut elements = Vec::new();
     for element in starts.windows(2).map(|pair| &text[pair[0]..pair[1]]) {
         let rank = match parse(element)?.pop().map(|parsed| parsed.node) {
+            Some(Node::ViewStmt(create)) if create.view.as_ref().is_some_and(|name| name.relpersistence == b't') => {
+                let message = "cannot create temporary relation in non-temporary schema";
+                return Err(rupg_common::Error::new(rupg_common::SqlState::INVALID_TABLE_DEFINITION, message));
+            }
             Some(Node::CreateSeqStmt(_)) => 0,
             Some(Node::CreateStmt(_)) => 1,
             Some(Node::ViewStmt(_)) => 2,

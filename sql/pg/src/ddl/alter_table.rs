@@ -89,6 +89,8 @@ pub enum AlterAction {
     OfType(Option<RelationName>),
     /// ENABLE or DISABLE TRIGGER, with the keywords that precede TRIGGER, such as ENABLE REPLICA.
     SwitchTriggers(TriggerSelection, &'static str),
+    /// ENABLE or DISABLE RULE, with the rule's name and its new `ev_enabled`.
+    SwitchRule(String, char),
     /// A subcommand that tunes PostgreSQL's storage or planner, such as SET STATISTICS.
     Hint(Hint),
 }
@@ -187,6 +189,7 @@ impl AlterAction {
                 | Self::RowSecurity(_)
                 | Self::ForceRowSecurity(_)
                 | Self::OfType(_)
+                | Self::SwitchRule(..)
                 | Self::Hint(_)
         );
         !is_local && self.relative().is_none()
@@ -227,6 +230,9 @@ impl AlterAction {
             Self::OfType(Some(_)) => "OF",
             Self::OfType(None) => "NOT OF",
             Self::SwitchTriggers(_, verb) => return format!("{verb} TRIGGER"),
+            Self::SwitchRule(_, 'D') => "DISABLE RULE",
+            Self::SwitchRule(..) => "ENABLE RULE",
+            Self::Hint(Hint::ColumnParameters(..)) => "ALTER COLUMN ... SET",
             Self::Hint(_) => "SET",
         };
         words.to_owned()
@@ -325,6 +331,10 @@ fn action(command: &AlterTableCmd, table: &str, tokens: Range<usize>, source: &S
         (T::AT_DropOf, _) => A::OfType(None),
         (T::AT_AddInherit, Some(Node::RangeVar(parent))) => A::Inherit(source.relation(Some(parent))?),
         (T::AT_DropInherit, Some(Node::RangeVar(parent))) => A::NoInherit(source.relation(Some(parent))?),
+        (T::AT_EnableRule, _) => A::SwitchRule(name, 'O'),
+        (T::AT_EnableAlwaysRule, _) => A::SwitchRule(name, 'A'),
+        (T::AT_EnableReplicaRule, _) => A::SwitchRule(name, 'R'),
+        (T::AT_DisableRule, _) => A::SwitchRule(name, 'D'),
         (T::AT_EnableTrig, _) => A::SwitchTriggers(TriggerSelection::Named(name), "ENABLE"),
         (T::AT_EnableAlwaysTrig, _) => A::SwitchTriggers(TriggerSelection::Named(name), "ENABLE ALWAYS"),
         (T::AT_EnableReplicaTrig, _) => A::SwitchTriggers(TriggerSelection::Named(name), "ENABLE REPLICA"),
@@ -397,8 +407,6 @@ fn hint(command: &AlterTableCmd) -> Result<Hint> {
 
 fn unsupported(subcommand: T) -> Error {
     let words = match subcommand {
-        T::AT_EnableRule | T::AT_EnableAlwaysRule | T::AT_EnableReplicaRule => "ENABLE RULE",
-        T::AT_DisableRule => "DISABLE RULE",
         T::AT_SetExpression => "SET EXPRESSION",
         T::AT_SetStatistics => "SET STATISTICS DEFAULT",
         T::AT_GenericOptions | T::AT_AlterColumnGenericOptions => "OPTIONS",

@@ -225,7 +225,6 @@ mod tests {
             ("drop /* table */ access method m", "DROP ACCESS METHOD"),
             ("alter event trigger e rename to f", "ALTER EVENT TRIGGER"),
             ("create or replace trusted language l handler h", "CREATE LANGUAGE"),
-            ("alter table t disable rule r", "ALTER TABLE … DISABLE RULE"),
             ("create table t (a int, check (a > 0) not enforced)", "NOT ENFORCED"),
         ] {
             let error = read(text).unwrap_err();

@@ -14,8 +14,9 @@ use crate::{
     catalog::{relations, session_types, types},
     deparse::{
         display::{Display, tidied},
-        only,
-        rule::RuleDeparser,
+        pretty,
+        query::with_wait_policies,
+        statement::{Definition, StatementDeparser},
     },
     oids,
     oids::{INFORMATION_SCHEMA_NAME, OWN, object_of, oid_of},
@@ -121,7 +122,14 @@ impl AnalyzerCatalog {
         let text =
             match self.catalog().rule(oid).filter(|rule| what == DefinitionFunction::Rule && rule.event != oids::VIEWS)
             {
-                Some(rule) => RuleDeparser { names: self, rule, facts: &facts, pretty }.definition().map(Some),
+                Some(rule) => {
+                    let deparser =
+                        StatementDeparser { names: self, definition: Definition::Rule(rule), facts: &facts, pretty };
+                    deparser.rule(rule).map(Some)
+                }
+                None if matches!(what, DefinitionFunction::Function | DefinitionFunction::SqlBody) => {
+                    self.shown_function(what, oid, &facts)
+                }
                 None => self.shown_with(what, (oid, pretty), &facts),
             };
         let parentheses = if what == DefinitionFunction::PartitionKey {
@@ -312,6 +320,14 @@ impl AnalyzerCatalog {
         rules.map(rule).collect()
     }
 
+    /// Returns, for each column of the view that is object `id`, the relation and the column that it shows unchanged.
+    pub fn origins_of_view(&self, id: u32) -> Vec<Option<(u32, i16)>> {
+        let facts = SessionSnapshot::without_path();
+        let query = view_query(&Runtime::naming(&facts, self), oids::oid_of_relation(id));
+        let targets = query.ok().flatten().map(|query| query.targets).unwrap_or_default();
+        targets.iter().filter(|target| !target.junk).map(|target| target.origin).collect()
+    }
+
     /// Returns the `reloptions` of a view. Empty for any other object.
     pub fn options_of_view(&self, id: u32) -> Vec<String> {
         let view = self.oid_of_object(id).and_then(|oid| self.catalog().relation(oid));
@@ -380,7 +396,7 @@ impl AnalyzerCatalog {
         (oid, pretty): (u32, bool),
         facts: &SessionSnapshot,
     ) -> Result<Option<String>> {
-        if what == DefinitionFunction::View && (!pretty || self.is_misshown(oid, facts)?) {
+        if what == DefinitionFunction::View && !pretty {
             return Ok(self.query_of_view(oid, (self, facts))?.map(|query| format!("{query};")));
         }
         let function = what as u32;
@@ -398,7 +414,7 @@ impl AnalyzerCatalog {
             Value::Text(text) if what == DefinitionFunction::View => {
                 let plain = self.query_of_view(oid, (self, facts))?.unwrap_or_default();
                 let text = self.with_collate_clauses(&text, Parentheses::of_format(pretty), &facts.schemas);
-                Ok(Some(with_tables(&format!("{plain};"), &text)))
+                Ok(Some(pretty::corrected(&format!("{plain};"), &text)))
             }
             Value::Text(text) => Ok(Some(tidied(&text))),
             _ => Ok(None),
@@ -426,23 +442,8 @@ impl AnalyzerCatalog {
         names.add_own(place)?;
         let schemas = vec![relations::INSIDE.to_owned(), INFORMATION_SCHEMA_NAME.to_owned()];
         let facts = SessionSnapshot { schemas, ..SessionSnapshot::default() };
-        Ok(names.query_of_view(oids::system(OWN + place as u32), (&names, &facts))?.map(|query| format!("{query};")))
-    }
-
-    /// Returns true if the rupg library would deparse this view's query incorrectly unless the query is adjusted first.
-    fn is_misshown(&self, view: u32, facts: &SessionSnapshot) -> Result<bool> {
-        view_query(&Runtime::naming(facts, self), view)?
-            .map_or(Ok(false), |query| self.needs_preparation(&query, facts))
-    }
-
-    /// Returns true if the rupg library would deparse this query incorrectly unless the query is adjusted first.
-    pub(super) fn needs_preparation(&self, query: &rupg_analyze::Query, facts: &SessionSnapshot) -> Result<bool> {
-        let mut display = Display::new(self, &facts.schemas);
-        let mut prepared = query.clone();
-        display.query(&mut prepared);
-        crate::compat::merged_columns::make_unique(&mut prepared);
-        only::mark(&mut prepared, &Runtime::naming(facts, self))?;
-        Ok(prepared != *query)
+        let query = names.query_of_view(oids::system(OWN + place as u32), (&names, &facts))?;
+        Ok(query.map(|query| format!("{};", query.replace(&format!("{}.", quoted(relations::INSIDE)), ""))))
     }
 
     /// Deparses the query of a view, possibly after a rename. Its names are resolved in this catalog, and then written
@@ -455,22 +456,11 @@ impl AnalyzerCatalog {
         let Some(view) = now.catalog().relation(oid).filter(|relation| relation.kind == RelKind::View) else {
             return Ok(None);
         };
-        let Some(mut query) = view_query(&Runtime::naming(facts, self), oid)? else { return Ok(None) };
-        let mut display = Display::new(now, &facts.schemas);
-        display.query(&mut query);
-        crate::compat::merged_columns::make_unique(&mut query);
-        let now = display.finish()?;
-        let only = only::mark(&mut query, &Runtime::naming(facts, &now))?;
-        // Add a second range table entry, so that the deparser qualifies every column. PostgreSQL 15 always does that,
-        // because a view's range table also contains the view itself.
-        if let [only] = query.relations.as_slice() {
-            query.relations.push(only.clone());
-        }
+        let Some(query) = view_query(&Runtime::naming(facts, self), oid)? else { return Ok(None) };
+        let stored = self.catalog().relation(oid).and_then(|own| own.view.as_ref());
+        let query = with_wait_policies(query, stored.map_or("", |own| own.text.as_str()), self)?;
         let columns: Vec<String> = view.columns.iter().map(|column| column.name.clone()).collect();
-        let text = rupg_func::view_statement(&query, &view.name, &columns, &Runtime::naming(facts, &now))?;
-        let text = now.with_collate_clauses(&text, Parentheses::All, &facts.schemas);
-        let query = text.split_once(&format!("{} AS ", quoted(&view.name))).map(|(_, query)| only.write(tidied(query)));
-        query.map(|query| now.with_aggregates(&query, &facts.schemas)).transpose()
+        now.deparsed_query(query, &columns, facts).map(Some)
     }
 
     /// Qualifies the calls of aggregates that are not on the search path. The rupg library writes them unqualified.
@@ -543,35 +533,4 @@ pub fn without_body(text: &str) -> String {
 /// Returns true for a COMMENT ON statement.
 pub fn is_comment(statement: &str) -> bool {
     statement.get(..7).is_some_and(|word| word.eq_ignore_ascii_case("comment"))
-}
-
-/// Copies the column qualifiers from the `plain` form of a view's query into its `pretty` form, since PostgreSQL 15
-/// shows them in both. The two texts differ only in these qualifiers and in parentheses.
-fn with_tables(plain: &str, pretty: &str) -> String {
-    let words = |text: &str| {
-        let (mut lexer, mut found) = (Lexer::new(text), Vec::new());
-        while let Some(token) = lexer.next_token().ok().filter(|token| token.kind != 0) {
-            found.push((token.start, text[token.start..token.end].to_owned()));
-        }
-        found
-    };
-    let (full, shown) = (words(plain), words(pretty));
-    let is = |at: usize, word: &str| full.get(at).is_some_and(|(_, known)| known == word);
-    let (mut at, mut copied, mut out) = (0, 0, String::new());
-    for (number, (start, word)) in shown.iter().enumerate() {
-        while (is(at, "(") || is(at, ")")) && !is(at, word) {
-            at += 1;
-        }
-        let is_schema = shown.get(number + 1).is_some_and(|(_, next)| next == ".");
-        if !is_schema && is(at + 1, ".") && is(at + 2, word) {
-            out.push_str(&pretty[copied..*start]);
-            out.push_str(&format!("{}.", full[at].1));
-            (copied, at) = (*start, at + 3);
-        } else if is(at, word) {
-            at += 1;
-        } else {
-            return pretty.to_owned();
-        }
-    }
-    out + &pretty[copied..]
 }

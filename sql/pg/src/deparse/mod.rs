@@ -3,7 +3,13 @@
 pub mod definitions;
 pub(crate) mod display;
 pub mod domains;
+mod function;
+mod markers;
 pub(crate) mod object;
 pub(crate) mod only;
 pub mod plan_text;
+mod pretty;
+mod query;
 mod rule;
+mod statement;
+mod write;

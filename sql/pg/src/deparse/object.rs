@@ -127,6 +127,10 @@ impl AnalyzerCatalog {
                 let own = catalog.trigger(address.oid)?;
                 format!("TRIGGER {} ON {}", quoted(&own.name), name(Address::relation(own.relation))?)
             }
+            crate::analyze::dependencies::PG_REWRITE => {
+                let own = catalog.rule(address.oid)?;
+                format!("RULE {} ON {}", quoted(&own.name), name(Address::relation(own.relation))?)
+            }
             _ => self.generated_subject(address)?,
         };
         Some(format!("COMMENT ON {subject} IS '{}'", text.replace('\'', "''")))

@@ -96,6 +96,8 @@ pub struct Maintenance {
     pub full: bool,
     /// True if the option SKIP_LOCKED was given.
     pub skip_locked: bool,
+    /// The index of CLUSTER … USING.
+    pub index: Option<String>,
 }
 
 /// Returns the tables, with their column lists, that a VACUUM or ANALYZE statement names.
@@ -172,7 +174,10 @@ impl Maintenance {
         let analyzes = has_option("analyze") || vacuum.is_some_and(|vacuum| !vacuum.is_vacuumcmd);
         let (full, skip_locked) = (has_option("full"), has_option("skip_locked"));
         vacuum.map_or(Ok(()), |vacuum| check_options(vacuum, analyzes, full))?;
-        let said = |tag, alone, kept| Ok(Maintenance { tag, alone, kept, analyzes, full, skip_locked });
+        let index = if let Node::RepackStmt(cluster) = &statement.node { cluster.indexname.as_deref() } else { None };
+        let said = |tag, alone, kept| {
+            Ok(Maintenance { tag, alone, kept, analyzes, full, skip_locked, index: index.map(str::to_owned) })
+        };
         match &statement.node {
             Node::VacuumStmt(vacuum) if vacuum.is_vacuumcmd => said("VACUUM", Some("VACUUM"), tables(&vacuum.rels)),
             Node::VacuumStmt(analyze) => said("ANALYZE", None, tables(&analyze.rels)),

@@ -7,7 +7,7 @@
 //!   flaredb.region_peers   one row per replica: store, role, replication lag
 //!   flaredb.stores         one row per store
 //!   flaredb.operators      PD's running and recently finished scheduling actions on regions, such as splits
-//!   flaredb.locks          one row per held or awaited row lock (also in pg_locks, under PostgreSQL's names)
+//!   flaredb.locks          one row per held or awaited row lock
 //!   flaredb.transactions   a row for each transaction that a session of any node has open (pg_stat_activity has the sessions)
 //!   flaredb.statements     a row for each kind of statement that has run, while some database has pg_stat_statements
 //!   flaredb.jobs           a row for each background job of any node that runs, or has ended lately

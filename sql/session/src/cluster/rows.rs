@@ -85,6 +85,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
                 View::PgLocks => {
                     locks.iter().for_each(|(_, lock)| locks::pg_lock(&mut rows, lock, tables, &owners));
                     uses.iter().for_each(|used| locks::pg_table_lock(&mut rows, used, catalog, &owners));
+                    locks::pg_transaction_locks(&mut rows, &sessions, (&locks, &uses));
                 }
                 View::Transactions => sessions::transactions(&mut rows, &sessions, &locks),
                 _ => sessions::activity(&mut rows, catalog, &sessions, &locks),

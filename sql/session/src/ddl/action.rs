@@ -188,3 +188,16 @@ pub(super) fn switch_triggers(
     }
     Ok(())
 }
+
+/// Runs ENABLE or DISABLE RULE. `state` is the rule's new `ev_enabled`. Fails with 42704 for an unknown rule.
+pub(super) fn switch_rule(pending: &mut PendingDdl, table: &Table, name: &str, state: char) -> SqlResult<()> {
+    let is_it = |own: &&Object| own.kind == ObjectKind::Rule && own.rule_of == Some(table.id) && own.name == name;
+    let Some(rule) = pending.catalog.users_of(table.id).find(is_it).map(|rule| rule.id) else {
+        let message = format!("rule \"{name}\" for relation \"{}\" does not exist", table.name);
+        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+    };
+    let mut new = foreign_key::next(table);
+    new.annotate(catalog::annotation::AnnotationKind::RuleState, rule, (state != 'O').then(|| state.to_string()));
+    pending.put(Arc::new(new));
+    Ok(())
+}

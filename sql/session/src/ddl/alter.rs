@@ -100,6 +100,7 @@ impl AlterScope<'_> {
             A::Inherit(parent) => partition::inherit(place, pending, table, catalog.relation(parent)?).await?,
             A::NoInherit(parent) => partition::disinherit(pending, table, catalog.relation(parent)?)?,
             A::OfType(of) => super::typed_table::set_type(pending, table, of.as_ref())?,
+            A::SwitchRule(name, state) => action::switch_rule(pending, table, name, *state)?,
             A::SwitchTriggers(which, verb) => action::switch_triggers(pending, table, (which, verb), only)?,
             A::Hint(said) => {
                 let mut new = foreign_key::next(table);

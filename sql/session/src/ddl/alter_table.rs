@@ -96,6 +96,9 @@ pub fn is_of_view(catalog: &CatalogSnapshot, alter: &AlterTable) -> bool {
 /// Returns whether PostgreSQL accepts the subcommand for a relation of this class.
 fn applies_to(action: &AlterAction, class: Class) -> bool {
     match action {
+        AlterAction::Hint(
+            Hint::ColumnParameters(..) | Hint::Storage(..) | Hint::Cluster(_) | Hint::ReplicaIdentity(..),
+        ) => class != Class::Index,
         AlterAction::Rename(_) | AlterAction::Owner(_) | AlterAction::Hint(_) => true,
         AlterAction::SetSchema(_) => class != Class::Index,
         AlterAction::RenameColumn { .. } => class != Class::Sequence,
@@ -169,7 +172,7 @@ fn change_other(
     match (action, table(&catalog, alter), catalog.resolve_sequence(found.schema.as_deref(), &found.name)) {
         (AlterAction::Rename(name), Some(table), _) => alter::rename_relation(pending, table, &found.name, name)
             .and_then(|()| super::object::follow(pending, table)),
-        (AlterAction::AttachIndex(other), ..) => super::partition_index::attach(&catalog, &alter.name, other),
+        (AlterAction::AttachIndex(other), ..) => super::partition_index::attach(pending, &alter.name, other),
         (AlterAction::Hint(said), Some(table), _) => {
             let mut new = foreign_key::next(table);
             hint::alter(&mut new, &found.name, said).map(|()| pending.put(Arc::new(new)))
@@ -257,6 +260,10 @@ async fn change_with_children(
     let mut notices = Box::pin(altering.change(pending, table, action)).await?;
     if !table.family.has_others_rows() || !action.recurses() {
         return Ok(notices);
+    }
+    if matches!(action, AlterAction::AddConstraint { constraint: Constraint::Key(_), .. }) {
+        let place = DdlScope { gateway: altering.gateway, transaction: altering.transaction, facts: altering.facts };
+        super::partition_index::extend(place, pending, table, altering.only).await?;
     }
     let below: Vec<u32> = pending.catalog.descendants(table.id).iter().skip(1).map(|heir| heir.id).collect();
     for heir in below.into_iter().filter(|_| !altering.only) {

@@ -101,7 +101,8 @@ async fn add_using(
     };
     let found = match table.public_indexes().find(|index| index.name == old) {
         _ if table.family.partitioned_by.is_some() => {
-            return Err(SqlError::unsupported("USING INDEX on a partitioned table"));
+            let message = "ALTER TABLE / ADD CONSTRAINT USING INDEX is not supported on partitioned tables";
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         _ if !table.has_index(old) => {
             return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("index \"{old}\" does not exist")));
@@ -110,6 +111,12 @@ async fn add_using(
             return Err(SqlError::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 format!("index \"{old}\" is already associated with a constraint"),
+            ));
+        }
+        _ if table.index_id(old).is_some_and(|id| !table.is_valid_index(id)) => {
+            return Err(SqlError::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                format!("index \"{old}\" is not valid"),
             ));
         }
         Some(index) if !index.unique => return unfit(format!("\"{old}\" is not a unique index")),
@@ -128,9 +135,10 @@ async fn add_using(
         pending.put(Arc::new(new));
         return Ok(());
     }
-    if !foreign_key::on_table(&pending.catalog, table, Some(found.id)).is_empty() {
+    let is_attached = catalog::dependency::index_links(&pending.catalog, table).iter().any(|link| link.own == found.id);
+    if is_attached || !foreign_key::on_table(&pending.catalog, table, Some(found.id)).is_empty() {
         return Err(SqlError::unsupported(
-            "PRIMARY KEY or a deferrable constraint USING an index that foreign keys use",
+            "PRIMARY KEY or a deferrable constraint USING an index that a foreign key or a partitioned index uses",
         ));
     }
     let hints = table.annotations(catalog::annotation::AnnotationKind::Parameters, found.id);

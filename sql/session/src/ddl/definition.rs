@@ -305,15 +305,3 @@ pub fn indexes(table: &TableDescriptor, new: &RelationName) -> SqlResult<Vec<Cre
     };
     definitions.map(statement).collect()
 }
-
-/// Returns whether two CREATE INDEX statements made by [`indexes`] define the same index. Their expressions may be
-/// spelled differently.
-pub fn same_index(one: &CreateIndex, other: &CreateIndex) -> bool {
-    let split = |mut rest: CreateIndex| {
-        let keys = rest.keys.iter_mut().filter(|key| key.column().is_none()).map(|key| &mut key.expr.text);
-        let texts: Vec<String> = keys.chain(&mut rest.predicate).map(std::mem::take).collect();
-        (rest, texts)
-    };
-    let ((one, texts), (other, others)) = (split(one.clone()), split(other.clone()));
-    one == other && texts.iter().zip(&others).all(|(a, b)| pg::binding::same_expression(a, b))
-}

@@ -35,6 +35,8 @@ pub struct Request {
     pub named: Vec<Address>,
     /// Whether the statement says CASCADE, so that dependent objects are dropped too.
     pub cascade: bool,
+    /// Whether the statement is DROP INDEX CONCURRENTLY.
+    pub concurrently: bool,
     /// A "skipping" notice for each name that IF EXISTS did not find.
     pub skipped: Vec<SqlError>,
 }
@@ -44,7 +46,7 @@ impl Request {
     pub fn read(catalog: &CatalogSnapshot, sql: &str) -> SqlResult<Self> {
         let parsed = object::parsed(sql)?;
         let said = parsed.dropping().ok_or_else(|| SqlError::unsupported("this form of DROP"))?;
-        let mut request = Request { cascade: said.cascade, ..Request::default() };
+        let mut request = Request { cascade: said.cascade, concurrently: said.concurrently, ..Request::default() };
         if let Some(pg::extensions::Statement::Drop { names, .. }) = pg::extensions::Statement::of(&parsed)? {
             for name in names {
                 let found = extension::resolve(catalog, &name).and_then(|(found, _)| catalog.addresses(found.id));
@@ -130,6 +132,10 @@ pub async fn run(
     request: Request,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<Vec<SqlError>> {
+    if request.concurrently && !transaction.single {
+        let message = "DROP INDEX CONCURRENTLY cannot run inside a transaction block";
+        return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+    }
     let before = Arc::clone(&pending.catalog);
     let closure = DropClosure::of(&before, &request.named)?;
     let notices = request.skipped.into_iter().chain(closure.report(request.cascade)?).collect();

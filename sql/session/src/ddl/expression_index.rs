@@ -2,7 +2,7 @@
 //!
 //! | index | entries |
 //! | --- | --- |
-//! | btree, hash, brin | the values of the keys |
+//! | btree, hash, brin; spgist over text | the values of the keys |
 //! | gin, gist over a type that splits into search terms | one for each term ([`pg::terms`]) |
 //! | gist, spgist over a point or a network address | one for each spatial term ([`pg::spatial_terms`]) |
 //! | gist, spgist over a range; trigram classes; exclusion constraints other than btree | terms by operator class |
@@ -202,6 +202,7 @@ fn entries(method: &str, keys: &[IndexExpression]) -> IndexEntryKind {
         "gist" | "spgist" if types.clone().any(pg::spatial_terms::has) => IndexEntryKind::SpatialTerms,
         "gin" | "gist" if types.any(pg::terms::has) => IndexEntryKind::Terms,
         "btree" | "hash" | "brin" if types.all(pg::keys::is_ordered) => IndexEntryKind::Values,
+        "spgist" if keys.iter().all(|key| key.column_type.pg_type.below_domains().is_text()) => IndexEntryKind::Values,
         "hnsw" | "ivfflat" => IndexEntryKind::Vectors,
         _ => IndexEntryKind::None,
     }

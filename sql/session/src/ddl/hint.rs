@@ -138,6 +138,23 @@ fn check_replica_identity(table: &TableDescriptor, name: &str) -> SqlResult<()> 
     }
 }
 
+/// Fails with 42704 for an unknown index, and with 0A000 unless the index `name` orders all rows of the table.
+pub fn check_clusterable(table: &TableDescriptor, name: &str) -> SqlResult<()> {
+    let Some(id) = table.index_id(name) else {
+        let message = format!("index \"{name}\" for table \"{}\" does not exist", table.name);
+        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+    };
+    let message = match table.expression_indexes.iter().find(|index| index.id == id) {
+        Some(index) if !matches!(index.method(), "btree" | "gist") => {
+            format!("cannot cluster on index \"{name}\" because access method does not support clustering")
+        }
+        Some(index) if index.predicate.is_some() => format!("cannot cluster on partial index \"{name}\""),
+        _ if !table.is_valid_index(id) => format!("cannot cluster on invalid index \"{name}\""),
+        _ => return Ok(()),
+    };
+    Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+}
+
 /// Returns whether the column is a key of the index of REPLICA IDENTITY USING INDEX.
 pub fn is_in_replica_identity(table: &TableDescriptor, column: &str) -> bool {
     let chosen = table.annotation(AnnotationKind::ReplicaIdentity, WHOLE).and_then(|oid| oid.parse::<u32>().ok());
@@ -258,7 +275,10 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
             let (_, letter) = known.ok_or_else(|| invalid(format!("invalid storage type \"{storage}\"")))?;
             (AnnotationKind::Storage, column(name)?, Some(letter.to_owned()))
         }
-        Hint::Cluster(name) => (AnnotationKind::Cluster, WHOLE, name.as_ref().map(index).transpose()?),
+        Hint::Cluster(name) => {
+            name.iter().try_for_each(|name| check_clusterable(table, name))?;
+            (AnnotationKind::Cluster, WHOLE, name.as_ref().map(index).transpose()?)
+        }
         Hint::ReplicaIdentity(letter, name) => {
             name.iter().try_for_each(|name| check_replica_identity(table, name))?;
             (AnnotationKind::ReplicaIdentity, WHOLE, Some(name.as_ref().map_or(Ok(letter.to_string()), index)?))

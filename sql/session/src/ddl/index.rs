@@ -12,7 +12,8 @@
 //!   4. Make it public, so that queries read it.
 //! ```
 //!
-//! If the gateway dies in between, a non-public index remains. DROP INDEX removes it, and REINDEX completes it.
+//! If the build fails, or the gateway dies in between, an invalid index remains. DROP INDEX removes it, and REINDEX
+//! completes it.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -25,10 +26,9 @@ use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
     foreign_key::Deferral,
     journal::Version,
-    name::RelationName,
     store,
 };
-use futures::FutureExt;
+
 use kv::{CommitOptions, CommitTsFloor};
 use pg::ddl::{CreateIndex, IndexKey, KeyClause};
 
@@ -234,6 +234,7 @@ pub async fn create(
     if create.exclusion.is_some() {
         return Box::pin(super::exclusion::add(gateway, pending, &table, create, transaction)).await.map(|()| None);
     }
+    check_no_system_column(&table, create)?;
     check_classes(pending, &table, create)?;
     create.keys.iter().try_for_each(|key| super::hint::check_class_parameters(key, &create.method))?;
     if expression_index::is_expression_index(create, &table) {
@@ -256,6 +257,7 @@ pub async fn create(
         };
     }
     let mut index = described(&pending.catalog, &table, create)?;
+    super::hint::of_constraint(&create.parameters)?;
     if pending.catalog.has_relation(&table.schema, &index.name) {
         let duplicate = store::duplicate_relation(&index.name);
         if !create.if_not_exists {
@@ -279,6 +281,21 @@ pub async fn create(
         fill_in(gateway, pending, (&table, new), codec, transaction).await?;
     }
     Ok(None)
+}
+
+/// Fails with 0A000 if a key or the predicate of an index reads a system column.
+fn check_no_system_column(table: &TableDescriptor, create: &CreateIndex) -> SqlResult<()> {
+    const SYSTEM_COLUMNS: [&str; 6] = ["ctid", "xmin", "xmax", "cmin", "cmax", "tableoid"];
+    for text in create.keys.iter().map(|key| &key.expr.text).chain(&create.predicate) {
+        let read = pg::binding::columns_of(text);
+        if read.iter().any(|name| SYSTEM_COLUMNS.contains(&name.as_str()) && table.position(name).is_none()) {
+            return Err(SqlError::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "index creation on system columns is not supported",
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Builds the descriptor of the index that a CREATE INDEX defines. The caller assigns its id.
@@ -388,7 +405,7 @@ pub async fn build_concurrently(
     };
     transaction.backend.begins_progress("CREATE INDEX CONCURRENTLY", table.id, index);
     let label = Bytes::from(format!("CREATE INDEX CONCURRENTLY ON {}", create.table));
-    let (known_by, version) = change(gateway, table.id, Some(table.version), add).await?;
+    let (_, version) = change(gateway, table.id, Some(table.version), add).await?;
     let ask = TableLockRequest { wait: true, timeout: transaction.lock_timeout, label };
     let filled = transaction.guard.run(async {
         gateway.publish(version).await?;
@@ -404,7 +421,7 @@ pub async fn build_concurrently(
         backfill::beside_writers(gateway, &Arc::new(written), index, transaction).await
     });
     if let Err(error) = filled.await {
-        give_up(gateway, &known_by, index).await;
+        abandon_build(gateway, table.id, index).await;
         return Err(error);
     }
     let open = |table: &mut TableDescriptor| set_state(table, index, true, false);
@@ -455,31 +472,16 @@ pub(super) async fn change(
     Err(SqlError::serialization("The schema is being changed by too many statements at once."))
 }
 
-/// Removes an index whose backfill failed. If the removal fails too, the index remains, but queries do not use it.
-async fn give_up(gateway: &Arc<Gateway>, table: &TableDescriptor, index: u32) {
-    let remove = |table: &mut TableDescriptor| {
-        table.indexes.retain(|known| known.id != index);
-        table.expression_indexes.retain(|known| known.id != index);
-    };
-    let removed = match change(gateway, table.id, None, remove).await {
-        Ok((_, version)) => gateway.publish(version).await,
-        Err(error) => Err(error),
-    };
-    if let Err(error) = removed {
-        tracing::warn!(table = %table.name, index, %error, "an index that could not be built stays");
-        return;
+/// Returns an index whose concurrent build has failed to the delete-only state, in which it constrains no write.
+pub(crate) async fn abandon_build(gateway: &Gateway, table: u32, index: u32) {
+    let changed =
+        match change(gateway, table, None, |table: &mut TableDescriptor| set_state(table, index, false, true)).await {
+            Ok((_, version)) => gateway.publish(version).await,
+            Err(error) => Err(error),
+        };
+    if let Err(error) = changed {
+        tracing::warn!(table, index, %error, "writers go on maintaining an index that could not be built");
     }
-    // Running transactions may still add entries to the removed index. Wait for them before deleting its entries.
-    let (gateway_then, id, entries) = (Arc::clone(gateway), table.id, (table.storage_id, index));
-    let collect = async move {
-        let ask = TableLockRequest { wait: true, timeout: None, label: Bytes::new() };
-        while let Err(error) = gateway_then.writers_ended(id, None, &ask).await {
-            tracing::warn!(index, %error, "it is not known yet whether entries of a dropped index are still written");
-            gateway_then.config().clock.sleep(PAUSE).await;
-        }
-        gateway_then.collect_indexes(vec![entries]);
-    };
-    gateway.config().spawn.spawn(collect.boxed());
 }
 
 /// Rewords a unique violation as PostgreSQL reports it during an index build.
@@ -494,14 +496,6 @@ pub fn not_created(error: SqlError) -> SqlError {
         .with_detail(detail)
         .with_table(&schema.unwrap_or_default(), &table.unwrap_or_default())
         .with_constraint(&name)
-}
-
-/// Returns the table of the named index, and the index id if it is a B-tree secondary index on plain columns. `None` if
-/// there is no such index.
-pub fn find(catalog: &CatalogSnapshot, name: &RelationName) -> Option<(Table, Option<u32>)> {
-    let table = catalog.table_of_index(name.schema.as_deref(), &name.name)?;
-    let index = table.indexes.iter().find(|index| index.name == name.name);
-    Some((Arc::clone(table), index.map(|index| index.id)))
 }
 
 /// Removes an index from a table, and schedules its entries for deletion.

@@ -48,12 +48,20 @@ pub fn check(catalog: &CatalogSnapshot, table: &Table, operation: &AlterAction) 
         AlterAction::AlterColumn(name, ColumnAction::DropNotNull) if not_null(name) => {
             Err(refused(format!("column \"{name}\" is marked NOT NULL in parent table")))
         }
-        AlterAction::DropConstraint { name, .. } if is_inherited(name) => {
+        AlterAction::DropConstraint { name, .. } if is_inherited(name) || is_attached_key(catalog, table, name) => {
             let table = &table.name;
             Err(refused(format!("cannot drop inherited constraint \"{name}\" of relation \"{table}\"")))
         }
         _ => Ok(()),
     }
+}
+
+/// Returns whether a partition's PRIMARY KEY or UNIQUE constraint `name` is attached to one of its parent's.
+fn is_attached_key(catalog: &CatalogSnapshot, table: &TableDescriptor, name: &str) -> bool {
+    let (Some(own), Some(parent)) = (table.index_id(name), catalog.partitioned(table.id)) else { return false };
+    catalog::dependency::index_links(catalog, table)
+        .iter()
+        .any(|link| link.own == own && parent.is_key_index(link.above))
 }
 
 /// Fails with 42P16 for ALTER TABLE ONLY with a change that must also apply to the table's children.
@@ -205,11 +213,8 @@ fn inherited_constraint(
             check.name = Some(new.filter(|new| !new.no_inherit && lacks(heir, &new.name))?.name.clone());
         }
         _ if now.family.partitioned_by.is_none() => return None,
-        Constraint::Key(key) if key.primary && heir.primary_key.is_some() && key_names(heir).eq(key_names(now)) => {
-            return None;
-        }
-        Constraint::Key(key) => key.name = None,
-        Constraint::Exclusion(_) => return None,
+        // A partition gets its keys along with the indexes, from `partition_index`.
+        Constraint::Key(_) | Constraint::Exclusion(_) => return None,
         Constraint::ForeignKey(key) => {
             let new = now.foreign_keys.last()?;
             let alike = |table: &TableDescriptor| {
@@ -224,25 +229,18 @@ fn inherited_constraint(
     Some(constraint)
 }
 
-fn key_names(table: &TableDescriptor) -> impl Iterator<Item = &String> {
-    table.key.iter().map(|at| &table.columns[*at].name)
-}
-
 /// Returns the name of the child table's copy of the parent's constraint `name`.
 fn own_name(parent: &TableDescriptor, name: &str, heir: &TableDescriptor) -> Option<String> {
     if parent.checks.iter().any(|check| check.name == name && !check.no_inherit) {
         return Some(name.to_owned());
     }
     parent.family.partitioned_by.as_ref()?;
-    if parent.primary_key.as_deref() == Some(name) {
-        return heir.primary_key.clone();
-    }
+
     if let Some(key) = parent.foreign_keys.iter().find(|key| key.name == name) {
         let alike = heir.foreign_keys.iter().filter(|own| own.is_like((heir, parent), key));
         return alike.min_by_key(|own| own.name != name).map(|own| own.name.clone());
     }
-    let index = parent.indexes.iter().find(|index| index.name == name)?;
-    heir.indexes.iter().find(|own| own.constraint && own.is_like((heir, parent), index)).map(|own| own.name.clone())
+    None
 }
 
 /// Returns a parent's new column in the form to add to the child table `heir`; `None` if the child already has a column

@@ -261,7 +261,13 @@ impl<'a> Locks<'a> {
                 AlterAction::DropConstraint { .. } | AlterAction::DropColumn { .. } => {
                     alter::dropped_by(table, action).iter().for_each(|request| self.dropped(request))
                 }
-                AlterAction::AttachIndex(_) => {}
+                AlterAction::AttachIndex(other) => {
+                    // The descriptors of the partition and of all tables above it may change.
+                    let catalog = self.catalog;
+                    let partition = catalog.table_of_index(other.schema.as_deref(), &other.name);
+                    let chain = Vec::from_iter(partition.into_iter().flat_map(|own| catalog.upwards(own.id)));
+                    chain.into_iter().rev().for_each(|member| self.add(member.id, Mode::ShareUpdateExclusive));
+                }
                 AlterAction::AlterColumn(name, change) => {
                     let mode = match change {
                         ColumnAction::SetIdentity(_) => Mode::ShareRowExclusive,
@@ -312,9 +318,9 @@ fn alter_mode(action: &AlterAction, of_index: bool) -> Option<Mode> {
         | AlterAction::Attach(..)
         | AlterAction::Hint(_)
         | AlterAction::ValidateConstraint(_) => Mode::ShareUpdateExclusive,
-        AlterAction::SwitchTriggers(..) | AlterAction::AddConstraint { constraint: Constraint::ForeignKey(_), .. } => {
-            Mode::ShareRowExclusive
-        }
+        AlterAction::SwitchTriggers(..)
+        | AlterAction::SwitchRule(..)
+        | AlterAction::AddConstraint { constraint: Constraint::ForeignKey(_), .. } => Mode::ShareRowExclusive,
         _ => Mode::AccessExclusive,
     })
 }

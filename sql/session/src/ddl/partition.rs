@@ -15,13 +15,12 @@ use catalog::{
 };
 use pg::{
     DefinitionFunction,
-    ddl::{ColumnDefinition, ColumnValue, Constraint, CreateIndex, CreateTable, KeyClause},
+    ddl::{ColumnDefinition, ColumnValue, Constraint, CreateIndex, CreateTable},
 };
 
 use super::{
-    PendingDdl,
-    constraint::{self, DdlTransaction},
-    create_table, definition, foreign_key, index, inheritance, type_name, validate,
+    PendingDdl, constraint::DdlTransaction, create_table, definition, foreign_key, index, inheritance, type_name,
+    validate,
 };
 use crate::gateway::Gateway;
 use table::expression::Check;
@@ -78,6 +77,10 @@ pub async fn create(place: DdlScope<'_>, pending: &mut PendingDdl, create: &Crea
     let declared = (table.id, &whole.constraints[..]);
     Box::pin(super::exclusion::add_declared(place.gateway, pending, declared, place.transaction)).await?;
     notices.extend(Box::pin(create_indexes(place, pending, &all.indexes)).await?);
+    if let (Some(parent), Some(_)) = (parents.first(), &create.bound) {
+        let occasion = super::partition_index::Occasion::NewPartition;
+        Box::pin(super::partition_index::inherit(place, pending, (table.id, parent.id), occasion)).await?;
+    }
     Ok(notices)
 }
 
@@ -411,6 +414,7 @@ pub fn leave(pending: &mut PendingDdl, table: u32, from: Option<u32>) -> SqlResu
         change_family(pending, table, |family| {
             family.parents.retain(|parent| !left.contains(parent));
             family.partition = None;
+            family.remove_annotations(catalog::annotation::AnnotationKind::IndexLinks, |_| true);
         });
     }
     // If the detached table is itself partitioned, its partitions' constraints still include its old bound. Recompute
@@ -457,17 +461,10 @@ pub async fn attach(
         _ => check_child(pending, partition, table),
     }?;
     enter(place, pending, (partition, false), std::slice::from_ref(table), Some(bound)).await?;
+    let occasion = super::partition_index::Occasion::Attach;
+    Box::pin(super::partition_index::inherit(place, pending, (partition.id, table.id), occasion)).await?;
     for member in Vec::from_iter(pending.catalog.descendants(partition.id).into_iter().cloned()) {
         let now = |pending: &PendingDdl| pending.catalog.by_id(member.id).unwrap_or(&member).clone();
-        let own_keys = Vec::from_iter(definition::keys(&member));
-        for key in definition::keys(table).filter(|key| !own_keys.iter().any(|own| is_same_key(own, key))) {
-            let (member, key) = (now(pending), Constraint::Key(key));
-            Box::pin(constraint::add(place.gateway, pending, &member, &key, (false, place.transaction))).await?;
-        }
-        let name = RelationName::qualified(&member.schema, &member.name);
-        let (mut wanted, own) = (definition::indexes(table, &name)?, definition::indexes(&member, &name)?);
-        wanted.retain(|statement| !own.iter().any(|known| definition::same_index(known, statement)));
-        create_indexes(place, pending, &wanted).await?;
         check_keys(pending, member.id)?;
         analyzer_catalog::around(&member, &pending.catalog)?;
         for key in &table.foreign_keys {
@@ -476,10 +473,6 @@ pub async fn attach(
         }
     }
     Ok(())
-}
-
-fn is_same_key(one: &KeyClause, other: &KeyClause) -> bool {
-    (one.primary, &one.columns, one.nulls_not_distinct) == (other.primary, &other.columns, other.nulls_not_distinct)
 }
 
 /// Runs ALTER TABLE … INHERIT.

@@ -62,6 +62,7 @@ pub async fn drop(
     (new.key, new.primary_key, new.hash_shards) = (vec![new.columns.len() - 1], None, 0);
     sources.push(Source::RowId);
     super::hint::of_primary_key(&mut new, &[], &[]);
+    new.unlink_primary_index();
     // Clear CLUSTER ON, or it would apply to a later primary key, which gets the same oid.
     if table.annotation(AnnotationKind::Cluster, WHOLE) == Some(oids::primary_index(table).to_string().as_str()) {
         new.annotate(AnnotationKind::Cluster, WHOLE, None);

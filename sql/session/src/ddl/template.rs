@@ -111,6 +111,13 @@ impl Renumbering {
             }
         }
         table.family.remove_annotations(AnnotationKind::CollatorVersion, |_| true);
+        for topic in [AnnotationKind::IncompleteIndex, AnnotationKind::InheritedIndex, AnnotationKind::RuleState] {
+            table.family.renumber_annotations(topic, |part| self.id(part));
+        }
+        if let Some(mut links) = old.stored_index_links() {
+            self.renumber(links.iter_mut().flat_map(|link| [&mut link.own, &mut link.above]));
+            table.store_index_links(&links);
+        }
         for column in &old.columns {
             let collation = old.declared_collation(column).map(|oid| self.oid(oid).to_string());
             table.annotate(AnnotationKind::Collation, column.id, collation);

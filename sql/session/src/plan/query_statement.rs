@@ -153,15 +153,23 @@ impl QueryStatement {
             Some(write) => write.returning.is_some(),
             None => self.tag.is_none() || query.column_types.iter().any(|oid| *oid != pg::oid::VOID),
         };
-        let Some(query) = self.main_query().filter(has_result) else { return Ok(None) };
-        query
-            .statement()
-            .columns()
-            .into_iter()
-            .map(|column| field(column, query.catalog()))
-            .collect::<SqlResult<_>>()
-            .map(Some)
+        self.main_query().filter(has_result).map(|query| fields_of(query)).transpose()
     }
+
+    /// Returns the position and the columns of the SELECT among the actions of the statement's rules, whose rows the
+    /// simple query protocol sends. Fails with 0A000 if the statement would return several results.
+    pub fn select_action(&self) -> SqlResult<Option<(usize, Arc<[Field]>)>> {
+        let mut selects = (0..self.queries.len()).filter(|at| self.queries[*at].statement().is_select_action());
+        let Some(at) = self.write_kind.and_then(|_| selects.next()) else { return Ok(None) };
+        if selects.next().is_some() || self.fields()?.is_some() {
+            return Err(SqlError::unsupported("a statement whose rules make it return several results"));
+        }
+        Ok(Some((at, fields_of(&self.queries[at])?)))
+    }
+}
+
+fn fields_of(query: &CachedQuery) -> SqlResult<Arc<[Field]>> {
+    query.statement().columns().into_iter().map(|column| field(column, query.catalog())).collect()
 }
 
 fn field(column: pg::Column, catalog: &CatalogSnapshot) -> SqlResult<Field> {

@@ -742,7 +742,7 @@ impl Session {
             Ddl::CreateSequence(create) => sequence::create(gateway, pending, create).await.map(Vec::from_iter),
             Ddl::AlterSequence(alter) => sequence::alter(gateway, pending, alter).await.map(Vec::from_iter),
             Ddl::CreateIndex(create) => {
-                ddl::partition_index::create((gateway, transaction), pending, create).await.map(Vec::from_iter)
+                Box::pin(ddl::partition_index::create(place, pending, create)).await.map(Vec::from_iter)
             }
             Ddl::AlterTable(alter) => Box::pin(alter_table::run(place, pending, alter)).await,
             Ddl::Truncate(statement) => truncate::truncate(gateway, pending, statement).await,

@@ -147,10 +147,9 @@ fn constraints_named(catalog: &CatalogSnapshot, schema: &str, name: &str) -> Sql
         ids.push(key.map(|key| key.id).or(index.map(|index| index.id)).or(exclusion.map(|(index, _)| index.id)));
         let Some(index) = index else { continue };
         // Also include the corresponding index of each partition, although it has a different name.
-        for partition in catalog.referenced_partitions(table.id).into_iter().skip(1) {
-            let mut indexes = partition.indexes.iter().filter(|own| own.is_deferrable());
-            ids.extend(indexes.find(|own| own.is_like((partition, table), index)).map(|own| Some(own.id)));
-        }
+        ids.extend(
+            catalog::dependency::index_tree(catalog, table, index.id).into_iter().skip(1).map(|(_, id)| Some(id)),
+        );
     }
     for trigger in catalog.objects() {
         if trigger.kind == pg::ObjectKind::Trigger && trigger.name == name && trigger.schema == schema {

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use catalog::{
-    access::Class,
+    access::{Class, Securable},
+    acl,
     error::{SqlError, SqlResult},
+    protection::Protection,
     types::{Datum, PgType},
 };
 use futures::future::BoxFuture;
@@ -62,13 +64,40 @@ impl Session {
         is_view: bool,
     ) -> SqlResult<CreateAsOutcome> {
         let Some(name) = self.create_result_table(create, types).await? else { return Ok(CreateAsOutcome::Nothing) };
+        let lifted = self.lift_privileges(&name)?;
         let made = match create.with_data {
             true => CreateAsOutcome::Filled(
                 self.fill(create.insert_statement(&name.to_string())?, (types, params)).await?.inserted()?,
             ),
             false => CreateAsOutcome::Empty,
         };
+        self.set_protection(lifted)?;
         self.finish_result_table(create, name, is_view).await.map(|()| made)
+    }
+
+    /// Lets the owner of a table fill it, even if the owner's privileges were revoked. Returns the table's protection
+    /// if that had to be changed, for [`Session::set_protection`].
+    pub(super) fn lift_privileges(&mut self, name: &RelationName) -> SqlResult<Option<(Securable, Protection)>> {
+        const NEEDED: acl::Privileges = acl::INSERT | acl::DELETE;
+        let catalog = self.snapshot();
+        let table = Securable::table(catalog.relation(name)?);
+        let protection = Protection::clone(&catalog.protection(&table));
+        if catalog.held(protection.owner, &table).privileges & NEEDED == NEEDED {
+            return Ok(None);
+        }
+        self.set_protection(Some((table.clone(), Protection { acl: None, ..protection.clone() })))?;
+        Ok(Some((table, protection)))
+    }
+
+    /// Replaces the protection of a table that the transaction has already changed.
+    pub(super) fn set_protection(&mut self, change: Option<(Securable, Protection)>) -> SqlResult<()> {
+        if let Some((table, protection)) = change
+            && let Some(pending) = &mut self.open(false)?.pending
+        {
+            Arc::make_mut(pending).protect(&table, protection);
+            self.schema_changes += 1;
+        }
+        Ok(())
     }
 
     /// Replaces an EXECUTE in the statement with the prepared query. Also returns the types and values of the

@@ -97,6 +97,8 @@ pub(super) struct Portal {
     /// Whether the query has begun to compute rows. If it fails after that, the simple protocol still sends
     /// RowDescription before the error.
     pub is_streaming: bool,
+    /// The columns of a SELECT among the actions of rules, whose rows the running statement returns.
+    pub rule_fields: Option<Arc<[Field]>>,
     /// For a resumed portal, the number of rows that the current Execute has sent. `None` until the portal is resumed.
     pub resumed_rows: Option<u64>,
     /// When the statement started; recorded only while `pg_stat_statements` is collecting statistics.
@@ -142,6 +144,7 @@ impl Portal {
             is_paged: false,
             starts_at_bind: false,
             is_streaming: false,
+            rule_fields: None,
             resumed_rows: None,
             started: None,
             savepoints: 0,
@@ -185,7 +188,7 @@ impl Portal {
 
     /// The result's columns with the formats the client asked for.
     pub(super) fn fields(&self) -> Option<Arc<[Field]>> {
-        let fields = self.plan.fields.as_ref()?;
+        let fields = self.plan.fields.as_ref().or(self.rule_fields.as_ref())?;
         if self.formats.iter().all(|format| *format == Format::Text) {
             return Some(Arc::clone(fields));
         }

@@ -90,6 +90,14 @@ impl Session {
         let mut result = RunningStatement::new(self.shape(&portal.plan), Tag::Select);
         let mut rows =
             CursorRows::new(portal.cursor.map_or(Some(false), |cursor| cursor.scroll), &self.gateway.config().spill);
+        let mut shown = statement.main.filter(|_| portal.plan.fields.is_some());
+        if portal.prepared.simple
+            && let Some((at, fields)) = statement.select_action()?
+        {
+            let types = fields.iter().map(|field| field.column_type).collect();
+            result.shape = Arc::new(RowShape { types, settings: self.settings.format.clone() });
+            (shown, portal.rule_fields) = (Some(at), Some(fields));
+        }
         let BoundPlan { mut parameters, mut plan } = bound;
         let (mut count, mut streamed) = (0, None);
         for (at, query) in statement.queries.iter().enumerate() {
@@ -113,7 +121,7 @@ impl Session {
             }
             running.executor.state.writes.commit_follows = single && !again && statement.queries.len() == 1;
             let is_main = statement.main == Some(at);
-            let keeps = is_main && portal.plan.fields.is_some();
+            let keeps = shown == Some(at);
             self.fetch_rows(
                 &mut running,
                 |executor, _| if keeps { rows.store(executor.row()).map(|()| true) } else { Ok(true) },
@@ -124,7 +132,7 @@ impl Session {
         let write_kind = statement.main_query().and_then(|query| query.write_kind).or(statement.write_kind);
         let tag = statement.tag.map(str::to_owned).or_else(|| Some(write_tag(write_kind?, count)));
         result.tag = tag.map_or(Tag::Select, Tag::Fixed);
-        if let Some(query) = statement.main_query().filter(|_| portal.plan.fields.is_some()) {
+        if let Some(query) = shown.and_then(|at| statement.queries.get(at)) {
             result.source = Source::Query(Box::new(QueryRows { query: Arc::clone(query), running: streamed, rows }));
         }
         if !portal.is_paged {

@@ -29,7 +29,7 @@ impl Xmin {
     }
 
     /// Hashes a start timestamp to a number below 2^31, because some clients send it back as an `integer`.
-    fn hashed(start_ts: Timestamp) -> Self {
+    pub fn hashed(start_ts: Timestamp) -> Self {
         Xmin(((start_ts.0.wrapping_mul(MULTIPLIER) >> 33) as u32).max(Xmin::FROZEN.0 + 1))
     }
 
@@ -44,6 +44,11 @@ impl Xmin {
     /// Returns this `xmin` as a value of type `xid`.
     pub fn value(self) -> Value {
         Value::Oid(self.0)
+    }
+
+    /// Returns this `xmin` as a number.
+    pub fn number(self) -> u32 {
+        self.0
     }
 
     /// Appends the field that holds this `xmin`. It must be a row's first field.

@@ -123,7 +123,8 @@ impl BulkWriter {
             self.blocks.advance(&self.client, &self.target.table, self.rows.last_key()).await;
         }
         for (index, loader) in self.target.indexes.iter().zip(&mut self.indexes) {
-            let entries = index.entries(row, &key, evaluator)?;
+            let entries =
+                if index.descriptor.only_pruned { Vec::new() } else { index.entries(row, &key, evaluator)? };
             for entry in entries {
                 if loader.push(&entry.key, &entry.value)
                     && let Err(error) = loader.advance().await

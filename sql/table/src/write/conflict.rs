@@ -88,7 +88,8 @@ impl Arbiters {
     pub fn keys(&self, target: &Target, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Vec<Bytes>> {
         let has_key = self.key && !target.table.key.iter().any(|at| row[*at].is_null());
         let mut keys = Vec::from_iter(has_key.then(|| target.codec.key(row)).transpose()?);
-        for index in target.indexes.iter().filter(|index| self.indexes.contains(&index.descriptor.id)) {
+        let maintained = target.indexes.iter().filter(|index| !index.descriptor.only_pruned);
+        for index in maintained.filter(|index| self.indexes.contains(&index.descriptor.id)) {
             keys.extend(index.entry(row, &[], evaluator)?.filter(|entry| entry.unique).map(|entry| entry.key));
         }
         Ok(keys)

@@ -61,6 +61,18 @@ impl NewVersion {
 }
 
 impl RowWriter<'_> {
+    /// Returns a row's entries in an index. A delete-only index has none for a row whose keys cannot be computed: such
+    /// a row may be the reason why its build failed, and must stay changeable.
+    fn entries(&self, index: &IndexCodec, row: &[Datum], key: &[u8]) -> SqlResult<Vec<Entry>> {
+        /// The classes of SQLSTATE that say nothing about the row: rollback, lack of resources, cancel.
+        const TRANSIENT: [&str; 3] = ["40", "53", "57"];
+        let is_of_row = |error: &SqlError| !TRANSIENT.iter().any(|class| error.sqlstate.0.starts_with(class));
+        match index.entries(row, key, self.evaluator) {
+            Err(error) if index.descriptor.only_pruned && is_of_row(&error) => Ok(Vec::new()),
+            entries => entries,
+        }
+    }
+
     /// Inserts a row and returns its key. `reserved` lists unique keys that the caller has already locked and found
     /// unused, so they need no check. Fails with 23505 if the transaction's write buffer holds a duplicate.
     pub fn insert(&mut self, row: &[Datum], reserved: &[Bytes]) -> SqlResult<Bytes> {
@@ -89,7 +101,7 @@ impl RowWriter<'_> {
             false => self.txn.delete(key.clone())?,
         }
         for index in &self.target.indexes {
-            for entry in index.entries(row, key, self.evaluator)? {
+            for entry in self.entries(index, row, key)? {
                 self.delete_entry(index, entry)?;
             }
         }
@@ -113,9 +125,9 @@ impl RowWriter<'_> {
             if new.value.is_none() && !index.is_affected(old, row) {
                 continue;
             }
-            let before = index.entries(old, old_key, self.evaluator)?;
+            let before = self.entries(index, old, old_key)?;
             let mut gone = BTreeMap::from_iter(before.into_iter().map(|entry| (entry.key.clone(), entry)));
-            for entry in index.entries(row, &new.key, self.evaluator)? {
+            for entry in self.entries(index, row, &new.key)? {
                 if gone.get(&entry.key) == Some(&entry) {
                     gone.remove(&entry.key);
                 } else if !index.descriptor.only_pruned && !self.plant.has(Planted::ForgetEntry) {

@@ -163,7 +163,7 @@ impl Binder<'_> {
             Node::RenameStmt(rename) => !parts.contains(&rename.renameType),
             other => matches!(other, Node::AlterObjectSchemaStmt(_)),
         };
-        renames && !self.belongs_to_table() && self.multirange().is_none()
+        renames && self.object.kind != ObjectKind::Trigger && self.multirange().is_none()
     }
 
     fn bind(&self, mode: RenameMode) -> Result<(String, References)> {
@@ -180,7 +180,13 @@ impl Binder<'_> {
                 alter.relation.iter().for_each(|table| _ = rewriter.relation(table));
             }
             Node::CreateTrigStmt(_) => _ = self.trigger_function(&mut rewriter.source),
-            Node::RuleStmt(_) => rewriter.is_rule = true,
+            Node::RuleStmt(_) => {
+                rewriter.is_rule = true;
+                let source = &mut rewriter.source;
+                if let Some(keyword) = (0..source.count()).find(|at| source.is(*at, "rule")) {
+                    source.replace(keyword + 1, keyword + 1, &quoted(&self.object.name));
+                }
+            }
             _ => _ = self.subject(&mut rewriter, &own_name),
         }
         let options = match &self.tree {

@@ -10,11 +10,11 @@
 
 use std::collections::BTreeSet;
 
-use rupg_analyze::{Params, PermInfo, Product, Query};
+use rupg_analyze::{Params, PermInfo, Query};
 use rupg_common::Result;
 use rupg_sql::nodes::{Node, RangeSubselect, RangeVar, SelectStmt};
 
-use super::{rewrite::relation_oid, rules::BoundRules, source::parse_tree};
+use super::{rewrite::relation_oid, rule_actions::Product, rules::BoundRules};
 use crate::{analyze::privileges::Authorship, compat::rule_rows, parse::parsed::not_yet, runtime::Runtime};
 
 /// The parts of INSERT, UPDATE or DELETE.
@@ -25,8 +25,8 @@ struct WriteParts<'a> {
     /// The privilege that the statement needs, as a bit: 1 for INSERT, 4 for UPDATE, 8 for DELETE.
     privilege: u32,
     from: &'a [Option<Node>],
-    /// True for an UPDATE or DELETE without WHERE. The rupg library leaves such a statement out when it applies a rule
-    /// whose action reads neither OLD nor NEW.
+    /// True for an UPDATE or DELETE without WHERE. Such a statement is left out of a rule
+    /// action that reads neither OLD nor NEW.
     is_unconditional: bool,
 }
 
@@ -48,7 +48,11 @@ impl<'a> WriteParts<'a> {
 /// Returns the INSERT, UPDATE or DELETE that fired a rule, if the rewriter has embedded that statement as the first
 /// FROM item of the rule's `action`.
 fn firing_statement(action: &Node) -> Option<&Node> {
-    let Some(Node::RangeSubselect(rows)) = WriteParts::of(action)?.from.first()? else { return None };
+    let from = match action {
+        Node::SelectStmt(select) => &select.fromClause[..],
+        write => WriteParts::of(write)?.from,
+    };
+    let Some(Node::RangeSubselect(rows)) = from.first()? else { return None };
     rows.subquery.as_ref().filter(|inner| WriteParts::of(inner).is_some())
 }
 
@@ -82,6 +86,7 @@ impl BoundRules<'_> {
         let parameters = Params { types: query.params.clone(), variable: true };
         let chain = Vec::from_iter(std::iter::successors(Some(&product.stmt), |outer| firing_statement(outer)));
         let mut rule_relations = Vec::from_iter(chain.iter().map(|statement| self.rule_relation(statement)));
+        rule_relations[0] = product.rule_relation;
         let (mut outer, mut perms) = (std::mem::take(&mut query.perms), Vec::new());
         // The statement also evaluates the WHERE conditions of its table's INSTEAD rules. The privileges for those
         // conditions are required of the table's owner, not of the user.
@@ -101,7 +106,7 @@ impl BoundRules<'_> {
             outer = inner;
         }
         if rule_relations.last() != Some(&0) {
-            perms = [self.privileges_of(original, &parameters)?, self.of_omitted_actions(original)?, perms].concat();
+            perms = [self.privileges_of(original, &parameters)?, self.of_omitted_actions(original), perms].concat();
         }
         query.perms = perms;
         rule_relations.retain(|relation| *relation != 0);
@@ -139,12 +144,12 @@ impl BoundRules<'_> {
     }
 
     /// Returns the privileges needed by rule actions that are an UPDATE or DELETE without WHERE and that fire further
-    /// rules. The rupg library may omit such an action from the rewritten statements, but its privileges must still be
+    /// rules. Such an action may be missing from the rewritten statements, but its privileges must still be
     /// checked.
-    fn of_omitted_actions(&self, original: &Node) -> Result<Vec<PermInfo>> {
+    fn of_omitted_actions(&self, original: &Node) -> Vec<PermInfo> {
         let (mut next, mut seen, mut perms) = (self.rules_of(original), BTreeSet::new(), Vec::new());
         while let Some(rule) = next.pop() {
-            let (true, Node::RuleStmt(create)) = (seen.insert(rule.oid), parse_tree(&rule.text)?) else { continue };
+            let (true, Some(create)) = (seen.insert(rule.oid), self.definitions.get(&rule.oid)) else { continue };
             for action in create.actions.iter().flatten() {
                 let Some(write) = WriteParts::of(action).filter(|write| write.is_unconditional) else { continue };
                 let fired = self.rules_of(action);
@@ -158,6 +163,6 @@ impl BoundRules<'_> {
                 next.extend(fired);
             }
         }
-        Ok(perms)
+        perms
     }
 }

@@ -6,13 +6,13 @@
 //!   INSERT INTO v … RETURNING a + 1      INSERT INTO t … RETURNING (SELECT a + 1 FROM (SELECT t.x, t.y) AS v (a, b))
 //! ```
 
-use rupg_analyze::{Params, Product, Query, figure_colname};
+use rupg_analyze::{Params, Query, figure_colname};
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{
     Alias, ColumnRef, List, Node, RangeSubselect, ResTarget, ReturningClause, SelectStmt, SubLink, SubLinkType,
 };
 
-use super::rules::BoundRules;
+use super::{rule_actions::Product, rules::BoundRules};
 use crate::{
     compat::{rule_returning::Write, source::scope::is_star},
     parse::{parsed::not_yet, walk::each_node},

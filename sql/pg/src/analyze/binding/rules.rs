@@ -1,21 +1,25 @@
-//! Ensures that a rule's actions call the same functions and operators as when the rule was created. The rupg library
-//! merges the actions into the client's statement, and analyses both under the session's search path.
+//! Ensures that a rule's actions call the same functions and operators as when the rule was created. The actions
+//! are merged into the client's statement, and both are analysed under the session's search path.
 //!
 //! A stored rule records the object ids of its user-defined functions and operators. If a name in the rule resolves to
 //! a different object, such as a newer overload, the analysis is repeated with that object hidden from name lookup.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rupg_analyze::{Product, Query};
+use rupg_analyze::Query;
 use rupg_catalog::{NewRule, Rule};
 use rupg_common::Result;
 use rupg_pgcatalog::builtin::SessionType;
-use rupg_sql::nodes::Node;
+use rupg_sql::nodes::{Node, RuleStmt};
 
-use super::references::Collector;
+use super::{references::Collector, source::parse_tree};
 use crate::compat::rule_returning::ReturningList;
 use crate::{
-    AnalyzerCatalog, SessionSnapshot, catalog::aliases, oids::object_of, parse::parsed::not_yet, runtime::Runtime,
+    AnalyzerCatalog, SessionSnapshot,
+    catalog::aliases,
+    oids::object_of,
+    parse::{parsed::not_yet, tokens::Tokens},
+    runtime::Runtime,
 };
 
 /// The minimum offset that is added to the source locations in rules. Locations in the user's statement, in views and
@@ -34,6 +38,8 @@ pub(crate) struct BoundRules<'a> {
     pub(super) relations: BTreeMap<usize, u32>,
     /// The CREATE RULE texts of all rules, concatenated.
     texts: String,
+    /// The parsed rules, by oid. The rules in `names` have only their conditions.
+    pub(super) definitions: BTreeMap<u32, RuleStmt>,
     /// The RETURNING lists of the rules, by the oid of the rule.
     pub(super) returning: BTreeMap<u32, ReturningList>,
 }
@@ -42,7 +48,7 @@ impl<'a> BoundRules<'a> {
     pub(crate) fn new(statement: &'a str, names: &AnalyzerCatalog, facts: &SessionSnapshot) -> Result<Self> {
         let (catalog, offset) = (names.catalog(), statement.len().max(MIN_OFFSET));
         let (mut names, mut texts) = (names.clone(), String::new());
-        let (mut relations, mut returning) = (BTreeMap::new(), BTreeMap::new());
+        let (mut relations, mut returning, mut definitions) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         for rule in catalog.rules().filter(|rule| catalog.view_of_rule(rule.oid).is_none()) {
             let Rule { name, relation, event, instead, qualified, text, path, .. } = rule.clone();
             let start = offset + texts.len();
@@ -50,6 +56,12 @@ impl<'a> BoundRules<'a> {
             texts.extend([text.as_str(), "\n"]);
             let mut text = " ".repeat(start) + &text;
             returning.extend(ReturningList::take(&mut text).map(|list| (rule.oid, list)));
+            if let Node::RuleStmt(definition) = parse_tree(&text)? {
+                definitions.insert(rule.oid, *definition);
+            }
+            let tokens = Tokens::new(&text);
+            let head = &text[..tokens.span(0..tokens.until(0, &["do"])).end];
+            let text = format!("{head} DO {} NOTHING", if instead { "INSTEAD" } else { "ALSO" });
             let moved = NewRule { name, relation, event, instead, qualified, text, path };
             names.catalog_mut().create_rule(moved, true, &[], &[])?;
         }
@@ -60,13 +72,9 @@ impl<'a> BoundRules<'a> {
             relations,
             facts: facts.clone().with_markers(&texts),
             texts,
+            definitions,
             returning,
         })
-    }
-
-    /// Applies the rules to `statement`. Returns the statements that run in its place, or `None` if no rule applies.
-    pub(crate) fn rewrite(&self, statement: &Node) -> Result<Option<Vec<Product>>> {
-        rupg_analyze::query_rewrite(statement, &Runtime::naming(&self.facts, &self.names))
     }
 
     /// Analyses one of the statements that result from applying the rules. If a name in a rule resolves to a function

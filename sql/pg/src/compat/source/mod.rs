@@ -83,7 +83,7 @@ fn queries(statement: &mut Node) -> Vec<&mut Node> {
 /// - the action of a rule;
 /// - a function or XMLTABLE in FROM;
 /// - `row.*` or a function call in VALUES;
-/// - DEFAULT in ON CONFLICT DO UPDATE;
+/// - DEFAULT or the whole row `excluded` in ON CONFLICT DO UPDATE;
 /// - a cast to a domain of `information_schema`;
 /// - the name of a function that takes a row.
 ///
@@ -97,7 +97,9 @@ pub(crate) fn has_candidates(statement: &mut Node, env: &dyn Env) -> bool {
                 Node::List(row) => row.iter().flatten().any(is_star),
                 Node::MergeWhenClause(clause) => clause.values.iter().flatten().any(is_star),
                 Node::InsertStmt(insert) => {
-                    !conflict_defaults::assignments(insert).is_empty() || set_values::has_call(insert)
+                    !conflict_defaults::assignments(insert).is_empty()
+                        || set_values::has_call(insert)
+                        || !super::excluded_row::references(insert).is_empty()
                 }
                 Node::TypeCast(cast) => standard_domains::base_type(cast).is_some(),
                 other => matches!(other, Node::RangeFunction(_) | Node::RangeTableFunc(_)),
@@ -132,6 +134,7 @@ pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Ed
     queries(&mut statement).into_iter().for_each(|query| walk.node(query));
     if let Some(mut rule) = rule {
         super::rule_returning::correct(&mut rule, &walk.tokens, &mut walk.edits);
+        super::rule_notify::correct(&rule, &walk.tokens, &mut walk.edits);
     }
     walk.edits
 }
@@ -188,6 +191,7 @@ impl Walk<'_> {
             Node::InsertStmt(insert) => {
                 conflict_defaults::correct(insert, self.scope.env, &self.tokens, &mut self.edits);
                 set_values::correct(insert, &self.tokens, &mut self.edits);
+                super::excluded_row::correct(insert, self.scope.env, &self.tokens, &mut self.edits);
                 self.with(insert.withClause.take());
                 if let Some(Node::SelectStmt(mut source)) = insert.selectStmt.take() {
                     self.select(&mut source, true);

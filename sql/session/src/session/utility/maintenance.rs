@@ -5,18 +5,21 @@ use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot, Table,
-    access::Securable,
+    access::{Class, Securable},
     annotation::{AnnotationKind, WHOLE},
     error::{Severity, SqlError, SqlResult, SqlState},
     table_locks::Mode,
 };
 use futures::future::BoxFuture;
-use pg::maintenance::{Maintenance, MaintenanceTarget, RelationName};
+use pg::{
+    ddl::{AlterAction, AlterTable, Ddl, Hint},
+    maintenance::{Maintenance, MaintenanceTarget, RelationName},
+};
 
 use super::{UtilityStatement, shared};
 use crate::session::log_settings::LogClass;
 use crate::{
-    session::{Session, portal::RunningStatement},
+    session::{Session, command::SchemaStatement, portal::RunningStatement},
     table_locks::TableLockRequest,
 };
 
@@ -31,11 +34,18 @@ impl UtilityStatement for Maintenance {
     fn log_class(&self) -> LogClass {
         if self.tag == CLUSTER { LogClass::Ddl } else { LogClass::All }
     }
+    fn has_steps(&self) -> bool {
+        self.index.is_some()
+    }
+
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             self.alone.map_or(Ok(()), |what| session.check_top_level(what))?;
             let catalog = session.snapshot();
             self.kept.iter().try_for_each(|kept| check(&catalog, kept))?;
+            if let (CLUSTER, [target]) = (self.tag, &self.kept[..]) {
+                session.choose_cluster_index(target, self.index.as_deref()).await?;
+            }
             for (table, is_named) in tables(self, &catalog) {
                 session.maintain(self, &table, is_named).await?;
                 if single {
@@ -64,6 +74,27 @@ fn tables(statement: &Maintenance, catalog: &CatalogSnapshot) -> Vec<(Table, boo
 }
 
 impl Session {
+    /// Checks the index of CLUSTER, and records it for later ones. Fails with 42704 if the statement names none and the
+    /// table has none recorded.
+    async fn choose_cluster_index(&mut self, target: &MaintenanceTarget, index: Option<&str>) -> SqlResult<()> {
+        let catalog = self.snapshot();
+        let Ok(table) = catalog.resolve(target.table.0.as_deref(), &target.table.1) else { return Ok(()) };
+        catalog.check_owner(&Securable::table(table))?;
+        let Some(index) = index else {
+            let message = format!("there is no previously clustered index for table \"{}\"", table.name);
+            let chosen = table.annotation(AnnotationKind::Cluster, WHOLE);
+            return chosen.map(drop).ok_or_else(|| SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+        };
+        if table.family.partitioned_by.is_some() {
+            return crate::ddl::hint::check_clusterable(table, index);
+        }
+        let name = pg::ddl::RelationName::qualified(&table.schema, &table.name);
+        let actions = vec![AlterAction::Hint(Hint::Cluster(Some(index.to_owned())))];
+        let alter = Ddl::AlterTable(AlterTable { class: Class::Table, name, if_exists: false, only: false, actions });
+        self.open(false)?;
+        self.schema_change(SchemaStatement::Ddl(&alter, CLUSTER), false).await.map(drop)
+    }
+
     /// Runs VACUUM, ANALYZE or CLUSTER on one table. Skips the table if the user may not maintain it, if it was
     /// dropped, or if it is locked and the statement says SKIP_LOCKED.
     async fn maintain(&mut self, statement: &Maintenance, table: &Table, is_named: bool) -> SqlResult<()> {

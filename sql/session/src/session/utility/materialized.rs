@@ -113,7 +113,7 @@ impl Session {
                 let message = "CONCURRENTLY cannot be used when the materialized view is not populated";
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
-            if !table.indexes.iter().any(|index| index.unique) {
+            if !table.public_indexes().any(|index| index.unique) {
                 let message =
                     format!("cannot refresh materialized view \"{}.{}\" concurrently", table.schema, table.name);
                 let hint =
@@ -129,6 +129,7 @@ impl Session {
             format!("TABLE {} {}", aliases::marker(query.id), RelationName::qualified(&query.schema, &query.name));
         let change = Change::Open { name, anew: !concurrently };
         self.schema_change(SchemaStatement::Materialized(&change), false).await?;
+        let lifted = self.lift_privileges(&shown)?;
         // The query runs as the view's owner, whoever asks for the refresh.
         let depth = self.enter_frame(&[], Some(snapshot.protection(&Securable::table(&table)).owner))?;
         let filled = match (concurrently, with_data) {
@@ -137,7 +138,14 @@ impl Session {
             (false, false) => Ok(()),
         };
         self.leave_frames(depth);
-        filled?;
+        let is_own = |error: &SqlError| !concurrently && error.object.table.as_deref() == Some(table.name.as_str());
+        filled.map_err(|error| if is_own(&error) { crate::ddl::index::not_created(error) } else { error })?;
+        self.set_protection(lifted)?;
+        let has_key = |now: &catalog::Table| now.indexes.iter().any(|index| index.unique);
+        if concurrently && has_key(&table) && !self.snapshot().by_id(table.id).is_some_and(has_key) {
+            let message = "could not find suitable unique index on materialized view";
+            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
         let change = Change::Close { name: &shown, query: None, populated: with_data };
         self.schema_change(SchemaStatement::Materialized(&change), false).await?;
         Ok(())

@@ -20,7 +20,7 @@ use crate::session::log_settings::LogClass;
 use crate::{
     ddl::{
         PendingDdl, foreign_key,
-        index::{not_created, set_state},
+        index::{abandon_build, not_created, set_state},
         reindex::Rebuild,
     },
     session::{Session, evaluator::SessionEvaluator, portal::RunningStatement},
@@ -84,18 +84,26 @@ fn named_table<'a>(catalog: &'a CatalogSnapshot, name: &pg::TableName, is_index:
     catalog.check_owner(&found).map(|()| table)
 }
 
-/// Returns the ids of the indexes of `member` that correspond to the index `name` of `table`. `member` is `table`
-/// itself or one of its partitions, whose indexes are matched by their definition.
-fn indexes_like(table: &TableDescriptor, name: &str, member: &TableDescriptor) -> Vec<u32> {
-    let plain = table.indexes.iter().find(|index| index.name == name);
-    let on_expressions = table.expression_indexes.iter().find(|index| index.name == name);
-    if member.id == table.id {
-        return Vec::from_iter(plain.map(|index| index.id).or(on_expressions.map(|index| index.id)));
-    }
-    let plain = member.indexes.iter().filter(|own| plain.is_some_and(|index| own.is_like((member, table), index)));
-    let on_expressions =
-        member.expression_indexes.iter().filter(|own| on_expressions.is_some_and(|index| own.is_like(index)));
-    plain.map(|index| index.id).chain(on_expressions.map(|index| index.id)).collect()
+/// Returns the error of REINDEX CONCURRENTLY for a system table.
+fn concurrently_on_system() -> SqlError {
+    SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot reindex system catalogs concurrently")
+}
+
+/// Checks REINDEX CONCURRENTLY of an index, which the statement names itself if `is_named`. Returns the warning with
+/// which the index is skipped, or fails with 0A000 for a named index of an exclusion constraint.
+fn skip_warning(table: &TableDescriptor, codec: &IndexCodec, is_named: bool) -> SqlResult<Option<SqlError>> {
+    let index = &codec.descriptor;
+    let kind = match table.exclusions().any(|(own, _)| own.id == index.id) {
+        true if is_named => {
+            let message = "concurrent index creation for exclusion constraints is not supported";
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        true => "exclusion constraint",
+        false if !is_named && !index.public => "invalid",
+        false => return Ok(None),
+    };
+    let message = format!("cannot reindex {kind} index \"{}.{}\" concurrently, skipping", table.schema, index.name);
+    Ok(Some(SqlError::notice(Severity::Warning, SqlState::FEATURE_NOT_SUPPORTED, message)))
 }
 
 impl Session {
@@ -107,7 +115,9 @@ impl Session {
         match &statement.scope {
             scope @ (ReindexScope::Index(name) | ReindexScope::Table(name)) => {
                 let is_index = matches!(scope, ReindexScope::Index(_));
-                let Some(table) = named_table(&catalog, name, is_index)? else { return Ok(Vec::new()) };
+                let Some(table) = named_table(&catalog, name, is_index)? else {
+                    return if statement.concurrently { Err(concurrently_on_system()) } else { Ok(Vec::new()) };
+                };
                 if table.family.partitioned_by.is_some() {
                     check_single(single, if is_index { "INDEX" } else { "TABLE" })?;
                 } else if table.relation_names().count() == 1 {
@@ -115,17 +125,29 @@ impl Session {
                     let message = format!("table \"{}\" has no indexes {what}", table.name);
                     self.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
                 }
-                let selection = |member: &Table| (member.id, is_index.then(|| indexes_like(table, &name.1, member)));
-                Ok(catalog.with_partitions(table.id).into_iter().map(selection).collect())
+                Ok(match table.index_id(&name.1).filter(|_| is_index) {
+                    Some(index) => {
+                        let tree = catalog::dependency::index_tree(&catalog, table, index);
+                        tree.into_iter().map(|(member, own)| (member, Some(vec![own]))).collect()
+                    }
+                    None => catalog.with_partitions(table.id).into_iter().map(whole).collect(),
+                })
             }
             ReindexScope::Schema(name) => {
                 check_single(single, "SCHEMA")?;
                 catalog.check_owner(&catalog.securable_schema(name)?)?;
+                if statement.concurrently && name == "pg_catalog" {
+                    let message = "cannot reindex system catalogs concurrently, skipping all";
+                    self.notices.push(SqlError::notice(Severity::Warning, SqlState::FEATURE_NOT_SUPPORTED, message));
+                }
                 Ok(tables.filter(|table| table.schema == *name).map(whole).collect())
             }
             scope @ (ReindexScope::Database(name) | ReindexScope::System(name)) => {
                 let is_system = matches!(scope, ReindexScope::System(_));
                 check_single(single, if is_system { "SYSTEM" } else { "DATABASE" })?;
+                if is_system && statement.concurrently {
+                    return Err(concurrently_on_system());
+                }
                 if name.as_ref().is_some_and(|name| *name != self.backend.database.name) {
                     let message = "can only reindex the currently open database";
                     return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
@@ -156,16 +178,19 @@ impl Session {
             match indexes {
                 Some(ids) if !ids.contains(&index.descriptor.id) => {}
                 _ if !concurrently => self.rebuild_in_transaction(target, index).await?,
-                None if !index.descriptor.public => {
-                    let (schema, name) = (&target.table.schema, &index.descriptor.name);
-                    let message = format!("cannot reindex invalid index \"{schema}.{name}\" concurrently, skipping");
-                    self.notices.push(SqlError::notice(Severity::Warning, SqlState::FEATURE_NOT_SUPPORTED, message));
+                _ if let Some(warning) = skip_warning(&target.table, index, indexes.is_some())? => {
+                    self.notices.push(warning)
                 }
                 _ => {
                     self.backend.begins_progress("REINDEX CONCURRENTLY", *id, index.descriptor.id);
                     let (holder, ask) = (self.begun().await?, self.ask(TAG));
                     let (guard, evaluator) = (self.guard(), &SessionEvaluator::new(self));
-                    guard.run(Rebuild { target, index, evaluator }.concurrently(&gateway, &holder, &ask)).await?;
+                    let built =
+                        guard.run(Rebuild { target, index, evaluator }.concurrently(&gateway, &holder, &ask)).await;
+                    if built.is_err() && !index.descriptor.public {
+                        abandon_build(&gateway, *id, index.descriptor.id).await;
+                    }
+                    built?;
                 }
             }
         }

@@ -35,9 +35,10 @@ impl Generator {
         if self.has(Feature::VolatileFunctions) {
             self.volatile_functions();
         }
-        let makers: [(Feature, ObjectGenerator); 5] = [
+        let makers: [(Feature, ObjectGenerator); 6] = [
             (Feature::Indexes, |generator| generator.emit(generator.create_index())),
             (Feature::Views, Generator::create_view),
+            (Feature::Views, Generator::write_through_rule),
             (Feature::Triggers, Generator::create_trigger),
             (Feature::Routines, Generator::create_routine),
             (Feature::Roles, Generator::secure_table),
@@ -213,6 +214,32 @@ impl Generator {
         );
         let predicate = self.maybe(40, || sql!(" WHERE {}", self.predicate("")));
         sql!("CREATE {}INDEX ON {} {}{}", unique, self.stored_relation().name, keys, predicate)
+    }
+
+    /// Creates a view whose INSTEAD rule has a RETURNING list, and writes through it once. The view is then dropped,
+    /// because MERGE, ON CONFLICT and writes in WITH cannot name it.
+    fn write_through_rule(&mut self) {
+        if !self.chance(30) {
+            return;
+        }
+        let (base, name) = (self.table(), format!("r{}", self.fresh()));
+        let (event, action, write) = match self.pick(&[0, 1]) {
+            0 => {
+                ("UPDATE", format!("UPDATE {} x SET n = new.n", base.name), format!("UPDATE {name} x SET n = x.n + 1"))
+            }
+            _ => ("DELETE", format!("DELETE FROM {} x", base.name), format!("DELETE FROM {name} x")),
+        };
+        // The rows that meet this condition are alike in the view, so the order of the join cannot matter.
+        let condition = "x.id = old.id AND x.n = old.n";
+        let rule = format!("CREATE RULE write AS ON {event} TO {name} DO INSTEAD {action} WHERE {condition}");
+        let view = sql!("CREATE VIEW public.{} AS SELECT x.id, x.n FROM {} x", &name, &base.name);
+        self.emit(view.with(Fact::Defines(name.clone())));
+        self.emit(sql!("{} RETURNING x.id, x.n + 1", &rule).with(Fact::Uses(name.clone())));
+        self.emit(
+            sql!("{} WHERE x.id < {} RETURNING x.id, x.n", &write, self.pick(&["2", "5"]))
+                .with(Fact::Uses(name.clone())),
+        );
+        self.emit(sql!("DROP VIEW {}", &name).with(Fact::Uses(name)));
     }
 
     fn create_view(&mut self) {

@@ -1,0 +1,168 @@
+//! Implements `pg_get_functiondef` and `pg_get_function_sqlbody` for a function with a BEGIN ATOMIC or RETURN body.
+
+use rupg_analyze::{Expr, ExprKind, Query, SqlBody, Target};
+use rupg_catalog::Function;
+use rupg_common::Result;
+use rupg_sql::token;
+use rupg_types::{Value, oid};
+
+use super::{
+    query::with_wait_policies,
+    statement::{Definition, StatementDeparser, WRITE_MARKER, indented, source, unsupported},
+};
+use crate::{
+    AnalyzerCatalog, DefinitionFunction, Runtime, SessionSnapshot,
+    parse::{
+        parsed::quoted,
+        tokens::{Edits, Tokens},
+        walk::visit_mut,
+    },
+};
+
+/// Is added to the number of a parameter that must be shown with the function's name, because a column might have the
+/// parameter's name. A function has at most 100 parameters.
+const QUALIFIED: usize = 1000;
+
+/// Returns the index of the token BEGIN, if the tokens of a CREATE FUNCTION have a BEGIN ATOMIC body.
+fn atomic_start(tokens: &Tokens<'_>) -> Option<usize> {
+    let begins = |at: usize| tokens.word(at).eq_ignore_ascii_case("begin") && tokens.is(at + 1, &["atomic"]);
+    (0..tokens.all.len()).find(|at| begins(*at))
+}
+
+fn select_of(expr: Expr) -> Query {
+    Query { targets: vec![Target { name: "?column?".to_owned(), expr, origin: None, junk: false }], ..Query::default() }
+}
+
+/// Marks the parameters that are used where the columns of some relation are visible.
+fn mark_parameters(query: &mut Query) {
+    visit_mut(query, &mut |query| {
+        if query.relations.is_empty() {
+            return;
+        }
+        visit_mut(query, &mut |inner| {
+            for expr in inner.exprs_mut() {
+                expr.each_mut(0, &mut |expr, _| {
+                    if let ExprKind::Param(number) = &mut expr.kind {
+                        *number = *number % QUALIFIED + QUALIFIED;
+                    }
+                    false
+                });
+            }
+        });
+    });
+}
+
+/// Gives the parameters in a deparsed query their names, and removes the name of each unnamed output column.
+fn with_names(text: &str, function: &Function) -> String {
+    let is_input = |at: &usize| !matches!(function.argmodes.get(*at), Some(b'o' | b't'));
+    let names = Vec::from_iter((0..function.argnames.len()).filter(is_input).map(|at| &function.argnames[at]));
+    let (tokens, mut edits) = (Tokens::new(text), Edits::default());
+    for at in (0..tokens.all.len()).filter(|at| tokens.all[*at].kind == token::PARAM) {
+        let marked: usize = tokens.word(at)[1..].parse().unwrap_or_default();
+        let number = marked % QUALIFIED;
+        let shown = match names.get(number.wrapping_sub(1)).filter(|name| !name.is_empty()) {
+            Some(name) if marked == number => quoted(name),
+            Some(name) => format!("{}.{}", quoted(&function.name), quoted(name)),
+            None => format!("${number}"),
+        };
+        edits.replace(tokens.span(at..at + 1), shown);
+    }
+    let mut at = tokens.until(0, &["as"]);
+    while tokens.is(at, &["as"]) {
+        if tokens.word(at + 1) == "\"?column?\"" {
+            edits.replace(tokens.span(at - 1..at).end..tokens.span(at..at + 2).end, String::new());
+        }
+        at = tokens.until(at + 1, &["as"]);
+    }
+    edits.apply(text).unwrap_or_else(|| text.to_owned())
+}
+
+impl AnalyzerCatalog {
+    /// Returns a copy of this catalog in which the BEGIN ATOMIC body of `function` is the one statement `text`.
+    fn with_body(&self, function: &Function, text: &str) -> Result<AnalyzerCatalog> {
+        let tokens = Tokens::new(&function.body.as_ref().ok_or_else(unsupported)?.text);
+        let head = source(&tokens, 0..atomic_start(&tokens).ok_or_else(unsupported)?);
+        let (mut names, whole) = (self.clone(), format!("{head} BEGIN ATOMIC {text}; END"));
+        names
+            .catalog_mut()
+            .alter_function(function.oid, |own| own.body.iter_mut().for_each(|body| body.text.clone_from(&whole)))?;
+        Ok(names)
+    }
+
+    /// Runs `pg_get_functiondef` or `pg_get_function_sqlbody`.
+    pub(super) fn shown_function(
+        &self,
+        what: DefinitionFunction,
+        oid: u32,
+        facts: &SessionSnapshot,
+    ) -> Result<Option<String>> {
+        let function = self.catalog().function(oid).filter(|own| own.src.is_empty());
+        let Some((function, body)) = function.and_then(|own| Some((own, own.body.as_ref()?))) else {
+            return self.shown_with(what, (oid, false), facts);
+        };
+        let tokens = Tokens::new(&body.text);
+        let Some(begin) = atomic_start(&tokens) else { return self.with_return_body(what, (function, &tokens), facts) };
+        let deparser =
+            StatementDeparser { names: self, definition: Definition::Function(function), facts, pretty: false };
+        let (mut text, mut at) = ("BEGIN ATOMIC\n".to_owned(), begin + 2);
+        while at + 1 < tokens.all.len() {
+            let end = tokens.until(at, &[]);
+            if at < end {
+                text += &indented(&deparser.statement(&Tokens::new(source(&tokens, at..end)), "")?, 1);
+                text += ";\n";
+            }
+            at = end + 1;
+        }
+        let frame =
+            self.with_body(function, "SELECT")?.shown_with(what, (oid, false), facts)?.ok_or_else(unsupported)?;
+        let (head, rest) = frame.rsplit_once("BEGIN ATOMIC\n").ok_or_else(unsupported)?;
+        Ok(Some(format!("{head}{text}{}", rest.split_once(";\n").ok_or_else(unsupported)?.1)))
+    }
+
+    /// Like [`Self::shown_function`], for a RETURN body, which is shown on one line.
+    fn with_return_body(
+        &self,
+        what: DefinitionFunction,
+        (function, tokens): (&Function, &Tokens<'_>),
+        facts: &SessionSnapshot,
+    ) -> Result<Option<String>> {
+        let shown = self.shown_with(what, (function.oid, false), facts)?;
+        let runtime = Runtime::naming(facts, self);
+        let (Some(shown), Some(SqlBody::Return(value))) =
+            (&shown, rupg_analyze::function_sqlbody(&runtime, function.oid)?)
+        else {
+            return Ok(shown);
+        };
+        let written = format!("SELECT {}", source(tokens, tokens.until(0, &["return"]) + 1..tokens.all.len()));
+        let mut query = with_wait_policies(select_of(value), &written, self)?;
+        mark_parameters(&mut query);
+        let uncorrected = rupg_func::view_statement(&query, "v", &[], &runtime)?;
+        let text = self.deparsed_query(query, &[], facts)?;
+        if uncorrected.ends_with(&text) {
+            return Ok(Some(shown.clone()));
+        }
+        let text = with_names(&text, function);
+        let (own, frame) = (Tokens::new(&text), Tokens::new(shown));
+        let gap = |at: usize| if own.all[at - 1].end < own.all[at].start { " " } else { "" };
+        let flat = String::from_iter((1..own.all.len()).flat_map(|at| [gap(at), own.word(at)]));
+        let body = frame.span(frame.until(0, &["return"])..frame.all.len());
+        Ok(Some(format!("{}RETURN{flat}{}", &shown[..body.start], &shown[body.end..])))
+    }
+}
+
+impl StatementDeparser<'_> {
+    /// Deparses a query that may read the function's parameters. Each WITH query that writes is shown as a SELECT of
+    /// [`WRITE_MARKER`]. The result begins with a space.
+    pub(super) fn query_of_function(&self, function: &Function, text: &str) -> Result<String> {
+        let names = self.names.with_body(function, text)?;
+        let body = rupg_analyze::function_sqlbody(&Runtime::naming(self.facts, &names), function.oid)?;
+        let Some(SqlBody::Atomic(mut queries)) = body else { return Err(unsupported()) };
+        let mut query = queries.pop().ok_or_else(unsupported)?;
+        for cte in query.ctes.iter_mut().filter(|cte| cte.query.write.is_some()) {
+            *cte.query = select_of(Expr::new(ExprKind::Const(Value::Text(WRITE_MARKER.to_owned())), oid::TEXT));
+        }
+        let mut query = with_wait_policies(query, text, &names)?;
+        mark_parameters(&mut query);
+        Ok(format!(" {}", with_names(names.deparsed_query(query, &[], self.facts)?.trim_start(), function)))
+    }
+}

@@ -1,0 +1,134 @@
+//! Deparses one statement of a rule or of a BEGIN ATOMIC body. The rupg library deparses only queries, so the clauses
+//! of a statement that writes are deparsed as a SELECT and then reassembled ([`super::write`]).
+//!
+//! ```text
+//!   UPDATE t SET a = 'x' FROM u WHERE c      SELECT 'x'::date AS value FROM t, u WHERE c
+//! ```
+
+use std::ops::Range;
+
+use rupg_catalog::{Function, Rule};
+use rupg_common::{Error, Result};
+
+use crate::{
+    AnalyzerCatalog, SessionSnapshot,
+    parse::{
+        parsed::not_yet,
+        tokens::{Edits, Tokens},
+    },
+};
+
+/// The text that stands for a WITH query that writes, until that query is deparsed itself.
+pub(super) const WRITE_MARKER: &str = "*write*";
+
+/// The first words of the statements that write.
+const WRITES: [&str; 4] = ["insert", "update", "delete", "merge"];
+
+/// The definition that a statement is part of.
+#[derive(Clone, Copy)]
+pub(super) enum Definition<'a> {
+    Rule(&'a Rule),
+    Function(&'a Function),
+}
+
+/// Deparses the statements of one definition.
+pub(super) struct StatementDeparser<'a> {
+    pub names: &'a AnalyzerCatalog,
+    pub definition: Definition<'a>,
+    /// The session settings to deparse under, including the caller's search path.
+    pub facts: &'a SessionSnapshot,
+    /// Omit unnecessary parentheses.
+    pub pretty: bool,
+}
+
+pub(super) fn unsupported() -> Error {
+    not_yet("the deparsed form of this definition")
+}
+
+pub(super) fn source<'a>(tokens: &Tokens<'a>, range: Range<usize>) -> &'a str {
+    &tokens.text[tokens.span(range)]
+}
+
+/// Returns the token range of each item of the comma-separated list that begins at token `start`.
+pub(super) fn items(tokens: &Tokens<'_>, start: usize) -> Vec<Range<usize>> {
+    let item = |start: usize| start..tokens.target_end(start);
+    std::iter::successors(Some(item(start)), |last| (tokens.word(last.end) == ",").then(|| item(last.end + 1)))
+        .collect()
+}
+
+/// Returns the select list of a deparsed query.
+pub(super) fn select_list(query: &str) -> &str {
+    let tokens = Tokens::new(query);
+    let first = tokens.until(0, &["select"]) + 1;
+    source(&tokens, first..items(&tokens, first).last().map_or(first, |item| item.end))
+}
+
+/// Indents each line of a deparsed text but the first by `width` more spaces. Line breaks in constants stay as they are.
+pub(super) fn indented(text: &str, width: usize) -> String {
+    let (tokens, mut edits) = (Tokens::new(text), Edits::default());
+    for pair in tokens.all.windows(2).filter(|pair| text[pair[0].end..pair[1].start].contains('\n')) {
+        edits.replace(pair[1].start..pair[1].start, " ".repeat(width));
+    }
+    edits.apply(text).unwrap_or_else(|| text.to_owned())
+}
+
+/// Returns the index of a statement's first token after its WITH clause.
+fn verb(tokens: &Tokens<'_>) -> usize {
+    if tokens.is(0, &["with"]) { tokens.until(0, &[&WRITES[..], &["select", "values"]].concat()) } else { 0 }
+}
+
+impl StatementDeparser<'_> {
+    /// Deparses a query. The result begins with a space.
+    pub(super) fn query(&self, text: &str) -> Result<String> {
+        match self.definition {
+            Definition::Rule(rule) => self.query_of_rule(rule, text),
+            Definition::Function(function) => self.query_of_function(function, text),
+        }
+    }
+
+    /// Deparses a statement. If it is itself a WITH query, `outer` is a WITH clause of the queries before it.
+    pub(super) fn statement(&self, tokens: &Tokens<'_>, outer: &str) -> Result<String> {
+        let verb = verb(tokens);
+        let own = source(tokens, 0..verb);
+        let text = if tokens.is(verb, &WRITES) {
+            let with = match (outer, own) {
+                ("", with) | (with, "") => with.to_owned(),
+                _ => format!("{outer}, {}", source(tokens, 1 + usize::from(tokens.is(1, &["recursive"]))..verb)),
+            };
+            let head = if own.is_empty() { " SELECT".to_owned() } else { self.query(&format!("{own} SELECT"))? };
+            let head = head.strip_suffix("SELECT").ok_or_else(unsupported)?;
+            format!("{head}{}", self.write(source(tokens, verb..tokens.all.len()), &with)?)
+        } else if tokens.is(0, &["values"]) && items(tokens, 1).last().is_some_and(|row| row.end == tokens.all.len()) {
+            self.values(tokens)?
+        } else {
+            self.query(tokens.text)?
+        };
+        self.with_writes(text, tokens, verb)
+    }
+
+    /// Replaces each [`WRITE_MARKER`] in the deparsed `text` with the WITH query that it stands for. The WITH clause
+    /// ends at token `verb` of the source.
+    fn with_writes(&self, text: String, tokens: &Tokens<'_>, verb: usize) -> Result<String> {
+        let (shown, mut edits) = (Tokens::new(&text), Edits::default());
+        let mut markers = (1..shown.all.len()).filter(|at| shown.word(*at).trim_matches('\'') == WRITE_MARKER);
+        let (mut at, mut earlier) = (0, 0);
+        while at < verb {
+            if tokens.word(at) != "(" {
+                at += 1;
+                continue;
+            }
+            let close = tokens.until(at + 1, &[]);
+            if tokens.is(at - 1, &["as"]) || tokens.word(at - 1).eq_ignore_ascii_case("materialized") {
+                let inner = Tokens::new(source(tokens, at + 1..close));
+                if inner.is(self::verb(&inner), &WRITES) {
+                    let marker = markers.next().ok_or_else(unsupported)?;
+                    let written = indented(&self.statement(&inner, source(tokens, 0..earlier))?, 8);
+                    edits.replace(shown.span(marker - 1..shown.until(marker, &[])), written.trim_start().to_owned());
+                }
+                earlier = tokens.until(close + 1, &[","]).min(verb);
+            }
+            at = close + 1;
+        }
+        Ok(edits.apply(&text).unwrap_or_else(|| text.clone()))
+    }
+}
