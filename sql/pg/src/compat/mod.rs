@@ -11,6 +11,7 @@ pub(crate) mod conflict_defaults;
 pub(crate) mod excluded_row;
 pub(crate) mod function_alias;
 pub(crate) mod group_keys;
+pub(crate) mod kernels;
 pub(crate) mod lenient_definitions;
 pub(crate) mod lsn_output;
 pub(crate) mod merge_target;
