@@ -338,6 +338,10 @@ impl rupg_func::Session for Runtime<'_> {
                 let temporary = schemas.iter().take_while(|schema| schema.starts_with("pg_temp_")).count();
                 schemas.insert(temporary, "pg_catalog".to_owned());
             }
+            // A leading temporary schema stands for the implicit search of it. So an explicit one is listed again.
+            if authority.begins_with_temporary() {
+                schemas.splice(0..0, schemas.first().cloned());
+            }
             schemas
         });
         of_session
@@ -351,6 +355,9 @@ impl rupg_func::Session for Runtime<'_> {
         VERSION.to_owned()
     }
     fn setting(&self, name: &str) -> Option<String> {
+        if name == crate::collation::LetterRules::SETTING {
+            return self.names()?.collations.default.ctype.name().map(str::to_owned);
+        }
         let now = self.host.value_settings();
         match name.to_ascii_lowercase().as_str() {
             "timezone" => Some(now.as_ref().map_or(&self.facts.zone, |now| &now.zone).name().to_owned()),

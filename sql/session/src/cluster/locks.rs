@@ -141,7 +141,7 @@ pub(super) fn pg_transaction_locks(
     let assigned = |session: &SessionStatus| (1..u64::MAX).contains(&session.xid).then_some(session.xid as u32);
     let id_of = |transaction: u64| {
         let own = open.iter().find(|session| session.transaction == transaction).and_then(|session| assigned(session));
-        text(own.unwrap_or_else(|| Xmin::hashed(Timestamp(transaction)).number()).to_string())
+        text(own.unwrap_or_else(|| Xmin::hashed(transaction).number()).to_string())
     };
     let on_rows = || locks.iter().map(|(_, lock)| lock).filter(|lock| is_on_row(lock));
     let mut writers = BTreeSet::from_iter(on_rows().map(|lock| lock.owner));
