@@ -194,6 +194,18 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
             let column_type = PgType::from_oid(*oid).unwrap_or(PgType::Unknown).plain();
             let column = ColumnDescriptor::new(number, (*name).to_owned(), column_type);
             push_attribute(&mut rows, relation.oid, number, &column);
+            if !relation.is_view && oids::collation_of(column_type.pg_type) != 0 {
+                rows.amend(&[("attcollation", super::table::oid(pg::collation::C))]);
+            }
+        }
+    }
+    for index in super::system_indexes::ALL.iter() {
+        for (number, (name, of)) in (1..).zip(index.columns()) {
+            let column_type = PgType::from_oid(of).unwrap_or(PgType::Unknown).plain();
+            push_attribute(&mut rows, index.oid, number, &ColumnDescriptor::new(number, name, column_type));
+            if oids::collation_of(column_type.pg_type) != 0 {
+                rows.amend(&[("attcollation", oid(pg::collation::C))]);
+            }
         }
         if !relation.is_view {
             push_all(&mut rows, relation.oid, &SYSTEM_COLUMNS);
