@@ -275,7 +275,8 @@ pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<An
 /// Returns the analyser's catalog for a [`pg::OperatorClassStatement`], which has all operator classes and families.
 pub fn for_operator_classes(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut wanted = RequestedObjects::defining(sql, snapshot);
-    let all = [ObjectKind::OperatorFamily, ObjectKind::OperatorClass].into_iter().flat_map(|kind| snapshot.of_kind(kind));
+    let all =
+        [ObjectKind::OperatorFamily, ObjectKind::OperatorClass].into_iter().flat_map(|kind| snapshot.of_kind(kind));
     all.for_each(|object| wanted.object(object));
     wanted.follow();
     wanted.names()
@@ -379,7 +380,8 @@ impl<'a> RequestedObjects<'a> {
     /// or a column may name. `satisfies_hash_partition` may get the oid of any partitioned table.
     fn unnamed(&mut self) {
         let (snapshot, function) = (self.snapshot, pg::SATISFIES_HASH_PARTITION.as_bytes());
-        let has_call = |text: &String| text.as_bytes().windows(function.len()).any(|own| own.eq_ignore_ascii_case(function));
+        let has_call =
+            |text: &String| text.as_bytes().windows(function.len()).any(|own| own.eq_ignore_ascii_case(function));
         if self.runs && self.texts.iter().any(has_call) {
             snapshot.tables().filter(|table| table.family.partitioned_by.is_some()).for_each(|table| self.one(table));
         }

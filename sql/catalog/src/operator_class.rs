@@ -58,21 +58,31 @@ impl CatalogSnapshot {
 
     /// Returns the class of a key of an existing index, whatever the search path. Fails as [`Self::class_of_key`] does.
     pub fn class_of_stored_key(&self, method: &str, of: u32, named: Option<&RelationName>) -> SqlResult<KeyClass<'_>> {
-        let classes = Vec::from_iter(index_classes::of_method(method).filter(|own| self.schema_of_class(own).is_some()));
+        let classes =
+            Vec::from_iter(index_classes::of_method(method).filter(|own| self.schema_of_class(own).is_some()));
         let default = index_classes::default_among(&classes, of);
         let class = match named {
-            Some(named) => classes.into_iter().find(|own| own.name == named.name).ok_or_else(|| undefined(method, named))?,
+            Some(named) => {
+                classes.into_iter().find(|own| own.name == named.name).ok_or_else(|| undefined(method, named))?
+            }
             None => default.ok_or_else(|| index_classes::no_default(method, of))?,
         };
         class.check_input(of)?;
-        Ok(KeyClass { class, schema: class.extension.and(self.schema_of_class(class)), is_default: default == Some(class) })
+        Ok(KeyClass {
+            class,
+            schema: class.extension.and(self.schema_of_class(class)),
+            is_default: default == Some(class),
+        })
     }
 
     /// Fails with 0A000 if a user-defined class may be the default for the type `of`.
     pub fn check_no_user_default(&self, method: &str, of: u32) -> SqlResult<()> {
-        let accepts = |input: u32| input == pg::types::below_domains(of, -1).0 || index_classes::input_types(of).contains(&input);
+        let accepts =
+            |input: u32| input == pg::types::below_domains(of, -1).0 || index_classes::input_types(of).contains(&input);
         match self.user_classes(method).find(|(_, input, is_default)| *is_default && accepts(*input)) {
-            Some((class, ..)) => Err(SqlError::unsupported(format!("a key with the user-defined operator class {}", class.name))),
+            Some((class, ..)) => {
+                Err(SqlError::unsupported(format!("a key with the user-defined operator class {}", class.name)))
+            }
             None => Ok(()),
         }
     }
@@ -106,7 +116,8 @@ impl CatalogSnapshot {
     /// Returns the user-defined classes of an access method, each with its type and whether it is that type's default.
     fn user_classes(&self, method: &str) -> impl Iterator<Item = (&Object, u32, bool)> {
         self.of_kind(ObjectKind::OperatorClass).filter(|class| class.extension.is_none()).filter_map(move |class| {
-            let (own, input, is_default) = analyzer_catalog::about(class.id, self).ok()?.operator_class_input(class.id)?;
+            let (own, input, is_default) =
+                analyzer_catalog::about(class.id, self).ok()?.operator_class_input(class.id)?;
             (own == method).then_some((class, input, is_default))
         })
     }

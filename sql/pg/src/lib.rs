@@ -66,7 +66,7 @@ pub use analyze::{
 };
 pub use analyze::{
     casts::REPLACES_CONVERSION,
-    generated_definitions::{STATISTICS_COLUMNS, STATISTICS_DEFINITION, STATISTICS_EXPRESSIONS},
+    generated_definitions::{STATISTICS_COLUMNS, STATISTICS_DEFINITION, STATISTICS_EXPRESSIONS, StatisticsDefinition},
 };
 pub use catalog::{
     aliases, analyzer_catalog,
@@ -93,6 +93,7 @@ pub use encoding::Encoding;
 pub use extensions::base_type::members as type_members;
 pub use functions::current_of::NAME as CURRENT_OF;
 pub use functions::partition_classes::SATISFIES_NAME as SATISFIES_HASH_PARTITION;
+pub use functions::statistics;
 pub use functions::{
     call_scope,
     call_scope::CallScope,

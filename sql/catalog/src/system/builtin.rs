@@ -57,10 +57,6 @@ const EMPTY: &[&str] = &[
     "pg_stat_subscription",
     "pg_stat_subscription_stats",
     "pg_stat_wal_receiver",
-    "pg_statistic",
-    "pg_statistic_ext_data",
-    "pg_stats_ext",
-    "pg_stats_ext_exprs",
     "pg_subscription",
     "pg_subscription_rel",
     "pg_transform",
@@ -89,8 +85,13 @@ pub fn rows(snapshot: &CatalogSnapshot, name: &str) -> SqlResult<Option<SystemTa
 }
 
 /// The kinds of objects that have rows in the tables about functions, types and operators.
-const ROUTINES_AND_TYPES: [ObjectKind; 5] =
-    [ObjectKind::Function, ObjectKind::Type, ObjectKind::Operator, ObjectKind::OperatorClass, ObjectKind::OperatorFamily];
+const ROUTINES_AND_TYPES: [ObjectKind; 5] = [
+    ObjectKind::Function,
+    ObjectKind::Type,
+    ObjectKind::Operator,
+    ObjectKind::OperatorClass,
+    ObjectKind::OperatorFamily,
+];
 
 fn all_rows(snapshot: &CatalogSnapshot, table: &SystemTable, name: &str) -> SqlResult<pg::Rows> {
     let (mut groups, kinds) = (

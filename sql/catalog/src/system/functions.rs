@@ -81,7 +81,9 @@ const FUNCTIONS: &[(&str, Body)] = &[
     }),
     ("pg_index_column_has_property", |names, a| {
         let index = names.any_index(&a[0]);
-        Ok(index.and_then(|index| index.column_property(&names.0, a[1].as_i64()?, text(&a[2]))).map_or(Datum::Null, Datum::Bool))
+        Ok(index
+            .and_then(|index| index.column_property(&names.0, a[1].as_i64()?, text(&a[2])))
+            .map_or(Datum::Null, Datum::Bool))
     }),
     ("pg_index_has_property", |names, a| {
         Ok(names.any_index(&a[0]).and_then(|index| index.property(text(&a[1]))).map_or(Datum::Null, Datum::Bool))
@@ -625,7 +627,9 @@ impl FunctionCatalog {
                 let definition = self.0.with_visible_classes(index_definition(table, index));
                 (index.positions().map(|at| quoted(&table.columns[at].name)).collect(), definition)
             }
-            _ if let Some(index) = number(datum).and_then(super::system_indexes::find) => (index.column_names(), index.definition()),
+            _ if let Some(index) = number(datum).and_then(super::system_indexes::find) => {
+                (index.column_names(), index.definition())
+            }
             (None, None) if let Some(toast) = self.toast_of(datum).filter(|own| Some(own.index()) == number(datum)) => {
                 let ([(_, table), (_, index)], schema) = (toast.relations(), toast.schema());
                 let columns =

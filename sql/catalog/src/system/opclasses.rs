@@ -3,12 +3,15 @@
 use pg::ObjectKind;
 
 use super::indexes::Index;
-use crate::{CatalogSnapshot, TableDescriptor, analyzer_catalog, error::SqlResult, expression::KeyClauses, types::PgType};
+use crate::{
+    CatalogSnapshot, TableDescriptor, analyzer_catalog, error::SqlResult, expression::KeyClauses, types::PgType,
+};
 
 /// Returns the oid of an index key's operator class. Release 0.1.0 accepted keys without a fitting class; for those it
 /// returns the default btree class, or else 0.
 pub(super) fn of_key(snapshot: &CatalogSnapshot, index: &Index<'_>, pg_type: PgType, key: &KeyClauses) -> u32 {
-    let oid = |(method, named)| snapshot.oid_of_class(snapshot.class_of_stored_key(method, pg_type.oid(), named).ok()?.class);
+    let oid =
+        |(method, named)| snapshot.oid_of_class(snapshot.class_of_stored_key(method, pg_type.oid(), named).ok()?.class);
     [(index.method_name(), key.class.as_ref()), ("btree", None)].into_iter().find_map(oid).unwrap_or(0)
 }
 

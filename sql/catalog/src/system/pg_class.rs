@@ -169,7 +169,10 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     for index in super::system_indexes::ALL.iter() {
         let (oid, name, columns) = (index.oid, index.name, index.columns().count());
         let namespace = oids::namespace(PG_CATALOG).unwrap_or(0);
-        push_relation(&mut rows, &Relation { oid, name, namespace, kind: "i", method: oids::BTREE, columns, ..Relation::default() });
+        push_relation(
+            &mut rows,
+            &Relation { oid, name, namespace, kind: "i", method: oids::BTREE, columns, ..Relation::default() },
+        );
     }
     rows.into_rows()
 });

@@ -5,7 +5,12 @@ use std::{collections::BTreeSet, sync::LazyLock};
 use pg::{ObjectKind, Value, relations::SystemRelation};
 
 use super::{builtin, table::SystemTable};
-use crate::{CatalogSnapshot, analyzer_catalog, error::SqlResult, name::{INFORMATION_SCHEMA, PG_CATALOG}, oids};
+use crate::{
+    CatalogSnapshot, analyzer_catalog,
+    error::SqlResult,
+    name::{INFORMATION_SCHEMA, PG_CATALOG},
+    oids,
+};
 
 /// The base of the oids that FlareDB assigns to row types of system relations which the crate `pg` does not define.
 /// Such a row type's oid is this number plus the relation's oid.
@@ -47,7 +52,10 @@ static SYSTEM_TYPES: LazyLock<Vec<SystemType>> = LazyLock::new(|| {
     let rows = relations.map(|own| SystemType { relation: own.oid, ..new(row_type(own), own.schema, own.name) });
     // No relation has one of the first oids.
     let domains = (FIRST_ROW_TYPE..).zip(STANDARD_DOMAINS);
-    let domains = domains.map(|(oid, (name, base, type_mod))| SystemType { base: Some((base, type_mod)), ..new(oid, INFORMATION_SCHEMA, name) });
+    let domains = domains.map(|(oid, (name, base, type_mod))| SystemType {
+        base: Some((base, type_mod)),
+        ..new(oid, INFORMATION_SCHEMA, name)
+    });
     rows.chain(domains).collect()
 });
 
@@ -118,7 +126,13 @@ fn make_domain(table: &SystemTable, [row, of_rows]: [&mut Vec<Value>; 2], (base,
     for (column, oid) in [("typmodin", 0), ("typmodout", 0), ("typcollation", collation)] {
         (row[place(column)], of_rows[place(column)]) = (Value::Oid(oid), Value::Oid(oid));
     }
-    let own = [("typinput", DOMAIN_IN), ("typreceive", DOMAIN_RECEIVE), ("typbasetype", base), ("typelem", 0), ("typsubscript", 0)];
+    let own = [
+        ("typinput", DOMAIN_IN),
+        ("typreceive", DOMAIN_RECEIVE),
+        ("typbasetype", base),
+        ("typelem", 0),
+        ("typsubscript", 0),
+    ];
     own.into_iter().for_each(|(column, oid)| row[place(column)] = Value::Oid(oid));
     row[place("typtype")] = Value::Char(b'd');
     row[place("typispreferred")] = Value::Bool(false);

@@ -29,7 +29,8 @@ pub(super) static ALL: LazyLock<Vec<SystemIndex>> =
     LazyLock::new(|| include_str!("system_indexes.txt").lines().filter_map(read).collect());
 
 fn read(line: &'static str) -> Option<SystemIndex> {
-    let [oid, name, table, kind, constraint, keys, classes, collations, types] = Vec::from_iter(line.split(','))[..] else {
+    let [oid, name, table, kind, constraint, keys, classes, collations, types] = Vec::from_iter(line.split(','))[..]
+    else {
         return None;
     };
     let table = relations::all().iter().find(|known| table.parse() == Ok(known.oid))?;

@@ -30,7 +30,8 @@ fn members(snapshot: &CatalogSnapshot) -> SqlResult<(Vec<TypeOperator>, Vec<Type
 pub(super) fn add_operators(snapshot: &CatalogSnapshot, table: &mut SystemTable) -> SqlResult<()> {
     let row = |operator: TypeOperator| {
         let mut row = table.rows().iter().find(|row| row[0] == Value::Oid(operator.like))?.clone();
-        let TypeOperator { oid, namespace, operands: [left, right], function, partners: [commutator, negator], .. } = operator;
+        let TypeOperator { oid, namespace, operands: [left, right], function, partners: [commutator, negator], .. } =
+            operator;
         let columns = ["oid", "oprnamespace", "oprleft", "oprright", "oprcode", "oprcom", "oprnegate"];
         for (column, value) in columns.into_iter().zip([oid, namespace, left, right, function, commutator, negator]) {
             row[table.place(column)?] = Value::Oid(value);
@@ -44,7 +45,8 @@ pub(super) fn add_operators(snapshot: &CatalogSnapshot, table: &mut SystemTable)
 
 /// Returns the rows of `pg_cast`.
 pub(super) fn casts(snapshot: &CatalogSnapshot) -> SqlResult<pg::Rows> {
-    let row = |cast: TypeCast| Vec::from_iter(cast.oids.map(Value::Oid).into_iter().chain(cast.letters.map(Value::Char)));
+    let row =
+        |cast: TypeCast| Vec::from_iter(cast.oids.map(Value::Oid).into_iter().chain(cast.letters.map(Value::Char)));
     Ok(members(snapshot)?.1.into_iter().map(row).collect())
 }
 
@@ -56,7 +58,8 @@ pub(super) fn dependencies(snapshot: &CatalogSnapshot) -> SqlResult<pg::Rows> {
     let dependency = |dependent: Address| {
         let extension = snapshot.object(pg::oids::object_of(dependent.oid)?)?.extension?;
         let addresses = [(dependent.class, dependent.oid), (PG_EXTENSION, oids::view(extension))];
-        let values = addresses.into_iter().flat_map(|(class, oid)| [Value::Oid(class), Value::Oid(oid), Value::Int4(0)]);
+        let values =
+            addresses.into_iter().flat_map(|(class, oid)| [Value::Oid(class), Value::Oid(oid), Value::Int4(0)]);
         Some(Vec::from_iter(values.chain([Value::Char(b'e')])))
     };
     Ok(all.filter_map(dependency).collect())

@@ -1,11 +1,11 @@
 //! The addresses and dependencies of user-defined objects: the rows of `pg_depend` (manual, 53.18).
 
+pub use rupg_catalog::PG_CAST;
 use rupg_catalog::{Catalog, ObjRef, RelKind};
 pub use rupg_catalog::{
     DepKind as DependencyKind, PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE,
     PG_OPCLASS, PG_OPERATOR, PG_OPFAMILY, PG_PROC, PG_REWRITE, PG_TRIGGER, PG_TS_DICT, PG_TYPE,
 };
-pub use rupg_catalog::PG_CAST;
 use rupg_catalog::{PG_AMOP, PG_AMPROC, PG_STATISTIC_EXT, PG_TS_CONFIG, PG_TS_TEMPLATE};
 use rupg_common::{Error, Result};
 use rupg_sql::nodes::{DropBehavior, Node, ObjectType};

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 
 use rupg_analyze::Env;
 use rupg_catalog::{
-    AmOp, AmProc, Catalog, DepKind, ObjRef, OpFamily, PG_AMOP, PG_AMPROC, PG_OPCLASS, PG_OPFAMILY, PG_PROC, PG_TYPE, RangePart,
+    AmOp, AmProc, Catalog, DepKind, ObjRef, OpFamily, PG_AMOP, PG_AMPROC, PG_OPCLASS, PG_OPFAMILY, PG_PROC, PG_TYPE,
+    RangePart,
 };
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin::{self, Named};
@@ -150,7 +151,10 @@ fn check_members(catalog: &Catalog, family: u32) -> Result<()> {
         ("pg_amproc_fam_proc_index", numbers.len() < functions.len()),
     ];
     indexes.into_iter().find(|(_, has_duplicate)| *has_duplicate).map_or(Ok(()), |(index, _)| {
-        Err(Error::new(SqlState::UNIQUE_VIOLATION, format!("duplicate key value violates unique constraint \"{index}\"")))
+        Err(Error::new(
+            SqlState::UNIQUE_VIOLATION,
+            format!("duplicate key value violates unique constraint \"{index}\""),
+        ))
     })
 }
 
@@ -160,7 +164,11 @@ pub(super) fn check_range_classes(catalog: &Catalog) -> Result<()> {
         Some(RangePart::Range(range)) => user_class(catalog, range.subopc).is_some(),
         _ => false,
     };
-    if catalog.types().any(has_user_class) { Err(not_yet("a range type with a user-defined operator class")) } else { Ok(()) }
+    if catalog.types().any(has_user_class) {
+        Err(not_yet("a range type with a user-defined operator class"))
+    } else {
+        Ok(())
+    }
 }
 
 impl AnalyzerCatalog {
@@ -246,7 +254,13 @@ impl AnalyzerCatalog {
             }
             None => {
                 let family = user_family(catalog, oid)?;
-                (ObjectKind::OperatorFamily, family.namespace, &family.name, Members::of(catalog, oid, None), Vec::new())
+                (
+                    ObjectKind::OperatorFamily,
+                    family.namespace,
+                    &family.name,
+                    Members::of(catalog, oid, None),
+                    Vec::new(),
+                )
             }
         };
         let used = BTreeSet::from_iter(members.references().chain(own).chain([namespace]));
@@ -376,7 +390,8 @@ impl AnalyzerCatalog {
     /// Runs COMMENT ON OPERATOR CLASS or FAMILY. Returns false for any other statement.
     pub(crate) fn comment_on_class_or_family(&mut self, node: &Node, facts: &SessionSnapshot) -> Result<bool> {
         let Node::CommentStmt(comment) = node else { return Ok(false) };
-        let found = comment.object.as_ref().and_then(|name| self.altered_class_or_family((comment.objtype, name), facts));
+        let found =
+            comment.object.as_ref().and_then(|name| self.altered_class_or_family((comment.objtype, name), facts));
         let Some(object) = found.transpose()? else { return Ok(false) };
         let text = comment.comment.as_deref().filter(|text| !text.is_empty()).map(str::to_owned);
         self.catalog_mut().set_description(object, text);

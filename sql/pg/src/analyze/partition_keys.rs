@@ -73,7 +73,8 @@ impl AnalyzerCatalog {
         let key = key.filter(|key| key.classes.iter().any(|class| user_class(catalog, *class).is_some()));
         let Some(key) = key.cloned() else { return Ok(None) };
         thread_types::include(self.types());
-        let classes = key.classes.iter().map(|own| partition_classes::builtin_equivalent(catalog, *own).unwrap_or(*own));
+        let classes =
+            key.classes.iter().map(|own| partition_classes::builtin_equivalent(catalog, *own).unwrap_or(*own));
         let builtin = PartitionKey { classes: classes.collect(), ..key.clone() };
         self.catalog_mut().set_partition_key(table, builtin)?;
         Ok(Some(key))

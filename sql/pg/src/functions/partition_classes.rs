@@ -43,7 +43,8 @@ pub(crate) fn builtin_equivalent(catalog: &Catalog, class: u32) -> Option<u32> {
     let is_same = |strategy: i16| {
         let place = (class.family, class.intype, class.intype, strategy);
         let own = catalog.amops().find(|row| (row.family, row.left, row.right, row.strategy) == place);
-        own.map(|row| row.operator) == builtin::opfamily_member(default.family, default.intype, default.intype, strategy)
+        own.map(|row| row.operator)
+            == builtin::opfamily_member(default.family, default.intype, default.intype, strategy)
     };
     (1..=5).all(is_same).then_some(default.oid)
 }
@@ -163,7 +164,9 @@ pub(crate) fn checked(call: &Call<'_>, arguments: &[Value], is_variadic: bool) -
             let quote = if is_variadic { "\"" } else { "" };
             let [own, given] = [column.ty, of].map(|of| format!("{quote}{}{quote}", types::name(of)));
             let at = at + 1;
-            return invalid(format!("column {at} of the partition key has type {own}, but supplied value is of type {given}"));
+            return invalid(format!(
+                "column {at} of the partition key has type {own}, but supplied value is of type {given}"
+            ));
         }
         if !value.is_null() {
             hash = rupg_func::hash_combine64(hash, hash_by_class(call, (catalog, *class), (column.ty, value))?);
@@ -178,9 +181,10 @@ fn hash_by_class(call: &Call<'_>, (catalog, class): (&Catalog, u32), (of, value)
     let (function, args) = (hash_function(catalog, class)?, [of, oid::INT8]);
     let arguments = [value, Value::Int8(HASH_PARTITION_SEED.cast_signed())];
     let hash = match rupg_func::kernel(function).filter(|_| object_of(function).is_none()) {
-        Some(kernel) => {
-            kernel(&Call { session: call.session, args: &args, ret: oid::INT8, variadic: false, want: None }, &arguments)?
-        }
+        Some(kernel) => kernel(
+            &Call { session: call.session, args: &args, ret: oid::INT8, variadic: false, want: None },
+            &arguments,
+        )?,
         None => call.session.call_function(function, &args, oid::INT8, &arguments)?.pop().unwrap_or(Value::Null),
     };
     partition_keys::computed_hash(&hash)

@@ -64,9 +64,13 @@ fn last_cast(text: &str, parentheses: Parentheses) -> Option<(Range<usize>, Stri
     let cast = match (tokens.is(close - 1, &["true"]), parentheses) {
         (true, _) if is_whole => operand.to_owned(),
         // The cast that the user has written is still there.
-        (false, Parentheses::None) if tokens.is(after, &["::"]) || tokens.is(before.wrapping_sub(1), &["cast"]) => grouped,
+        (false, Parentheses::None) if tokens.is(after, &["::"]) || tokens.is(before.wrapping_sub(1), &["cast"]) => {
+            grouped
+        }
         (_, Parentheses::None) if is_listed => format!("(({operand})::{target})"),
-        (_, Parentheses::ExceptKeys) if is_listed && is_in_first_list(&tokens, first) => format!("({grouped}::{target})"),
+        (_, Parentheses::ExceptKeys) if is_listed && is_in_first_list(&tokens, first) => {
+            format!("({grouped}::{target})")
+        }
         _ => format!("{grouped}::{target}"),
     };
     Some((tokens.span(first..after), cast))
@@ -75,7 +79,8 @@ fn last_cast(text: &str, parentheses: Parentheses) -> Option<(Range<usize>, Stri
 /// Returns whether the token `at` begins an item of the first list in parentheses, such as the keys of an index.
 fn is_in_first_list(tokens: &Tokens<'_>, at: usize) -> bool {
     let first = (0..at).find(|open| tokens.word(*open) == "(").map(|open| open + 1);
-    let next = |start: &usize| Some(tokens.until(*start, &[","])).filter(|end| tokens.word(*end) == ",").map(|end| end + 1);
+    let next =
+        |start: &usize| Some(tokens.until(*start, &[","])).filter(|end| tokens.word(*end) == ",").map(|end| end + 1);
     std::iter::successors(first, next).any(|start| start == at)
 }
 

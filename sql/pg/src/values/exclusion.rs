@@ -78,7 +78,9 @@ impl Element<'_> {
         let operator = self.commutative_operator()?;
         let is_member = match class.extension {
             Some(_) => matches!(name.as_str(), "=" | "<>"),
-            None => builtin::amops_of_operator(operator.oid()).any(|own| own.family == class.family && own.purpose == b's'),
+            None => {
+                builtin::amops_of_operator(operator.oid()).any(|own| own.family == class.family && own.purpose == b's')
+            }
         };
         let family = builtin::named_by_oid(Named::Opfamily, class.family).map_or(class.name.as_str(), |row| row.name);
         if is_member { Ok(()) } else { Err(outside_family(operator, family)) }

@@ -83,7 +83,8 @@ pub(crate) fn has_builtin_order(of: u32) -> bool {
 
 /// Returns the error 42704 for a key of the type `of` that names no class, and whose type has no default one.
 pub fn no_default(method: &str, of: u32) -> Error {
-    let message = format!("data type {} has no default operator class for access method \"{method}\"", types::shown(of));
+    let message =
+        format!("data type {} has no default operator class for access method \"{method}\"", types::shown(of));
     Error::new(SqlState::UNDEFINED_OBJECT, message).with_hint(
         "You must specify an operator class for the index or define a default operator class for the data type.",
     )
@@ -120,7 +121,8 @@ impl IndexClass {
             oid: 0,
             family: 0,
             has_distance: extensions::access_method(method).is_some() || create.items.iter().flatten().any(orders),
-            input: match builtin::type_by_name(PG_CATALOG, &name).filter(|row| row.oid < rupg_catalog::FIRST_NORMAL_OID) {
+            input: match builtin::type_by_name(PG_CATALOG, &name).filter(|row| row.oid < rupg_catalog::FIRST_NORMAL_OID)
+            {
                 Some(row) => Input::Builtin(row.oid),
                 None if of.arrayBounds.is_empty() => Input::Extension(name),
                 None => Input::ExtensionArray(name),
@@ -183,7 +185,8 @@ mod tests {
     #[test]
     fn a_type_has_the_default_class_of_what_it_is_coercible_to() {
         let default = |method: &str, extension: Option<&str>, of: u32| {
-            let classes = Vec::from_iter(of_method(method).filter(|own| own.extension.is_none() || own.extension == extension));
+            let classes =
+                Vec::from_iter(of_method(method).filter(|own| own.extension.is_none() || own.extension == extension));
             default_among(&classes, of).map(|class| class.name.as_str())
         };
         assert_eq!(default("btree", None, oid::VARCHAR), Some("text_ops"));

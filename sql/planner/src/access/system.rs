@@ -49,7 +49,7 @@ pub(crate) fn describe(scan: &SystemScan, estimator: &Estimator) {
         let distinct = distinct_values(name, table_rows).clamp(1.0, table_rows);
         estimator.forget_column(*id);
         estimator
-            .add_column(*id, ColumnEstimate { distinct, null_share: 0.1, width: 8.0, table_rows, is_measured: false });
+            .add_column(*id, ColumnEstimate { distinct, null_share: 0.1, width: 8.0, table_rows, measured_in: None });
     }
 }
 
@@ -80,8 +80,10 @@ pub(crate) fn plan(scan: &SystemScan, request: Request, estimator: &Estimator) -
 }
 
 fn key(scan: &SystemScan, condition: &Expr, predicate: &Predicate) -> Option<SystemKey> {
-    let (_, column) =
-        scan.columns.iter().find(|(id, name)| as_column(predicate.subject) == Some(*id) && name != "tableoid" && name != "ctid")?;
+    let (_, column) = scan
+        .columns
+        .iter()
+        .find(|(id, name)| as_column(predicate.subject) == Some(*id) && name != "tableoid" && name != "ctid")?;
     let value = match (&predicate.test, &condition.kind) {
         (Test::Compare(Strategy::Equal, value), _) => *value,
         (_, ExprKind::ScalarArrayOp { args, .. }) => args.last()?,

@@ -139,7 +139,8 @@ pub async fn run(
     let before = Arc::clone(&pending.catalog);
     let closure = DropClosure::of(&before, &request.named)?;
     let notices = request.skipped.into_iter().chain(closure.report(request.cascade)?).collect();
-    let is_part = |address: Address| address.column != 0 || address.class == PG_CONSTRAINT || address.is_family_member();
+    let is_part =
+        |address: Address| address.column != 0 || address.class == PG_CONSTRAINT || address.is_family_member();
     let whole =
         BTreeSet::from_iter(closure.addresses().filter(|own| !is_part(*own)).filter_map(|own| object_of(own.oid)));
     let (mut steps, mut narrowed) = (Vec::new(), BTreeSet::new());

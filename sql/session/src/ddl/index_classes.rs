@@ -40,7 +40,9 @@ pub(super) fn store(key: &mut IndexKey, found: KeyClass<'_>) {
 /// Fails with 0A000 for a unique index whose class has another equality than the key's type `of`.
 pub(super) fn check_equality(is_unique: bool, found: KeyClass<'_>, of: u32) -> SqlResult<()> {
     match is_unique && found.class.changes_equality(of) {
-        true => Err(SqlError::unsupported(format!("uniqueness by the equality of operator class {}", found.class.name))),
+        true => {
+            Err(SqlError::unsupported(format!("uniqueness by the equality of operator class {}", found.class.name)))
+        }
         false => Ok(()),
     }
 }

@@ -30,7 +30,8 @@ pub(super) async fn run(
     let id = gateway.new_ids(2).await?;
     let mut names = Arc::unwrap_or_clone(analyzer_catalog::for_operator_classes(parsed.text(), &before)?);
     names.define_operator_class(parsed, id, facts).map_err(|error| SqlError::located(error, parsed.text()))?;
-    let existing = [ObjectKind::OperatorFamily, ObjectKind::OperatorClass].into_iter().flat_map(|kind| before.of_kind(kind));
+    let existing =
+        [ObjectKind::OperatorFamily, ObjectKind::OperatorClass].into_iter().flat_map(|kind| before.of_kind(kind));
     let existing = Vec::from_iter(existing.filter(|object| object.extension.is_none()).map(|object| object.id));
     // The family of a new class gets a new version, so that a concurrent change of its members conflicts.
     let used = names.object(id + 1).map(|class| class.objects).unwrap_or_default();

@@ -154,7 +154,9 @@ impl AnalyzerCatalog {
             let unplaced = || misplaced("of this form of expression");
             match placement {
                 Placement::InPlace => {
-                    casts.0.push((source.extent(&operand).ok_or_else(unplaced)?, self.spelling(conversion, is_explicit)?));
+                    casts
+                        .0
+                        .push((source.extent(&operand).ok_or_else(unplaced)?, self.spelling(conversion, is_explicit)?));
                 }
                 Placement::Outside(query) => queries.nest(query, &tokens).ok_or_else(unplaced)?,
                 Placement::Nowhere => return Err(misplaced("of a column that its query sorts or compares")),

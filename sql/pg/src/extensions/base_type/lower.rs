@@ -51,10 +51,14 @@ fn check_assignments(query: &Query, catalog: &Catalog) -> Result<()> {
     for part in [query].into_iter().chain(update).chain(when) {
         for (target, column) in part.targets.iter().zip(&table.columns).filter(|(own, _)| is_distinct(own.expr.ty)) {
             let listed = match &target.expr.strip_implicit().kind {
-                ExprKind::Var(var) => part.relations.get(var.relation).and_then(|own| own.values.as_ref()).zip(Some(var.attnum)),
+                ExprKind::Var(var) => {
+                    part.relations.get(var.relation).and_then(|own| own.values.as_ref()).zip(Some(var.attnum))
+                }
                 _ => None,
             };
-            let listed = listed.into_iter().flat_map(|(rows, number)| rows.iter().filter_map(move |row| row.get(usize::try_from(number - 1).ok()?)));
+            let listed = listed.into_iter().flat_map(|(rows, number)| {
+                rows.iter().filter_map(move |row| row.get(usize::try_from(number - 1).ok()?))
+            });
             for source in listed.chain([&target.expr]).map(Expr::strip_implicit) {
                 // A column's default has no place in the statement.
                 if source.place().is_some() && !is_assignable(source.ty, target.expr.ty) {

@@ -14,10 +14,15 @@ const FIRST_OPERATOR: u32 = 930;
 const FIRST_CAST: u32 = 970;
 
 /// The comparison operators, each with the end of the name of its function. `hstore` has only the first two.
-const COMPARISONS: [(&str, &str); 6] = [("=", "eq"), ("<>", "ne"), ("<", "lt"), ("<=", "le"), (">", "gt"), (">=", "ge")];
+const COMPARISONS: [(&str, &str); 6] =
+    [("=", "eq"), ("<>", "ne"), ("<", "lt"), ("<=", "le"), (">", "gt"), (">=", "ge")];
 /// The operators of `citext` for prefix searches, each with its function.
-const PATTERN_COMPARISONS: [(&str, &str); 4] =
-    [("~<~", "citext_pattern_lt"), ("~<=~", "citext_pattern_le"), ("~>~", "citext_pattern_gt"), ("~>=~", "citext_pattern_ge")];
+const PATTERN_COMPARISONS: [(&str, &str); 4] = [
+    ("~<~", "citext_pattern_lt"),
+    ("~<=~", "citext_pattern_le"),
+    ("~>~", "citext_pattern_gt"),
+    ("~>=~", "citext_pattern_ge"),
+];
 /// The operators that match a `citext` with a `citext` or a `text`, each with its function.
 const MATCHES: [(&str, &str); 8] = [
     ("~", "texticregexeq"),
@@ -113,7 +118,9 @@ pub(crate) fn operators(catalog: &Catalog) -> Vec<TypeOperator> {
         let compared = COMPARISONS[..count].iter().map(|(name, end)| (*name, format!("{}_{end}", of.name), of.oid));
         let mut own = Vec::from_iter(compared);
         if of.name == "citext" {
-            for (names, right) in [(&PATTERN_COMPARISONS[..], of.oid), (&MATCHES[..], of.oid), (&MATCHES[..], oid::TEXT)] {
+            for (names, right) in
+                [(&PATTERN_COMPARISONS[..], of.oid), (&MATCHES[..], of.oid), (&MATCHES[..], oid::TEXT)]
+            {
                 own.extend(names.iter().map(|(name, function)| (*name, (*function).to_owned(), right)));
             }
         }
@@ -143,7 +150,8 @@ pub(crate) fn casts(catalog: &Catalog) -> Vec<TypeCast> {
     let any = |name: &str| own(name).or_else(|| builtin::type_by_name(PG_CATALOG, name).map(|row| row.oid));
     let cast = |(number, (source, target, context, name)): (u32, (&str, &str, u8, &str))| {
         let (oid, source, target) = (own(source).or_else(|| own(target))? + number, any(source)?, any(target)?);
-        let mut candidates = catalog.functions().filter(|own| own.name == name && own.argtypes.first() == Some(&source));
+        let mut candidates =
+            catalog.functions().filter(|own| own.name == name && own.argtypes.first() == Some(&source));
         let found = candidates.find(|own| own.argtypes.len() != 2).map(|own| own.oid);
         let method = if name.is_empty() { b'b' } else { found.map_or(b'i', |_| b'f') };
         Some(TypeCast { oids: [oid, source, target, found.unwrap_or(0)], letters: [context, method] })
