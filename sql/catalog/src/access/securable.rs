@@ -65,7 +65,7 @@ pub fn all_privileges(class: Class) -> Privileges {
         Class::Type | Class::Domain | Class::Language => acl::USAGE,
         Class::Schema => acl::USAGE | acl::CREATE,
         Class::Database => acl::CREATE | acl::TEMPORARY | acl::CONNECT,
-        Class::Operator | Class::Extension => 0,
+        Class::Operator | Class::OperatorClass | Class::OperatorFamily | Class::Extension => 0,
         Class::Collation => 0,
     }
 }
@@ -137,6 +137,8 @@ impl Securable {
             ObjectKind::Function if says("aggregate") => Class::Aggregate,
             ObjectKind::Function => Class::Function,
             ObjectKind::Operator => Class::Operator,
+            ObjectKind::OperatorClass => Class::OperatorClass,
+            ObjectKind::OperatorFamily => Class::OperatorFamily,
             ObjectKind::Schema if !object.is_gone() => Class::Schema,
             ObjectKind::Database => Class::Database,
             ObjectKind::Extension => Class::Extension,
@@ -163,6 +165,7 @@ impl Securable {
         let own = (owner, all_privileges(self.class));
         let granted = match self.class {
             _ if !self.is_builtin() => None,
+            Class::Schema if self.oid == oids::TOAST_NAMESPACE => None,
             Class::Schema => Some([own, (PUBLIC, acl::USAGE)]),
             Class::Table | Class::View if !PRIVATE_RELATIONS.contains(&self.name.as_str()) => {
                 Some([own, (PUBLIC, acl::SELECT)])
@@ -253,6 +256,9 @@ impl CatalogSnapshot {
                 .or_else(|| self.table_of_index(Some(schema), name).map(|table| Securable::index(table, name)))
         };
         let found = match schema {
+            Some(schema) if schema.starts_with(crate::toast::SCHEMA) => {
+                return Err(SqlError::unsupported("a statement on a TOAST table"));
+            }
             Some(schema) => inside(schema).ok_or_else(|| SqlError::undefined_table(&format!("{schema}.{name}")))?,
             None => [PG_CATALOG]
                 .into_iter()

@@ -118,10 +118,11 @@ impl DependencyCollector<'_> {
         }
         texts().for_each(|text| self.named_in(own, TextKind::Expression, text));
         let classes = index.keys.iter().zip(&clauses.keys).filter_map(|(key, clauses)| {
-            self.catalog.class_of_key(index.method(), key.column_type.pg_type.oid(), clauses.class.as_ref())
+            let (of, named) = (key.column_type.pg_type.oid(), clauses.class.as_ref());
+            let found = self.catalog.class_of_stored_key(index.method(), of, named).ok()?;
+            self.catalog.oid_of_class(found.class).filter(|_| found.schema.is_some())
         });
-        let classes = classes.flat_map(|class| self.catalog.addresses(class.id).unwrap_or_default());
-        self.rows.add(own, Normal, classes.filter(|address| address.class == PG_OPCLASS));
+        self.rows.add(own, Normal, classes.map(|oid| Address::new(PG_OPCLASS, oid)));
     }
 
     fn constraints(&mut self) {
@@ -134,10 +135,20 @@ impl DependencyCollector<'_> {
         for key in &table.foreign_keys {
             let own = Address::new(PG_CONSTRAINT, oids::of(key.id));
             self.over(own, key.columns.iter().copied());
-            for parent in catalog.with_partitions(key.parent) {
+            let count = if catalog.inherited_key(table, key).is_some() { 1 } else { usize::MAX };
+            let constraint_for = |parent: &Table| {
+                parent.partition_constraint(key.id).map(|(id, _)| Address::new(PG_CONSTRAINT, oids::of(id)))
+            };
+            for parent in catalog.with_partitions(key.parent).into_iter().take(count) {
                 let Ok(key) = catalog.key_within(key, parent) else { continue };
-                self.rows.add(own, Normal, columns(parent, key.referenced.iter().copied()));
-                self.rows.add(own, Normal, [Address::relation(oids::index_of_key(parent, &key))]);
+                let dependent = constraint_for(parent).unwrap_or(own);
+                if dependent != own {
+                    self.over(dependent, key.columns.iter().copied());
+                    let above = catalog.partitioned(parent.id).and_then(constraint_for);
+                    self.rows.add(dependent, Internal, [above.unwrap_or(own)]);
+                }
+                self.rows.add(dependent, Normal, columns(parent, key.referenced.iter().copied()));
+                self.rows.add(dependent, Normal, [Address::relation(oids::index_of_key(parent, &key))]);
             }
         }
     }

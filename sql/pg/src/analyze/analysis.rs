@@ -31,10 +31,12 @@ fn said<'a>(
     names: Arc<AnalyzerCatalog>,
     path: &[String],
 ) -> Result<(Cow<'a, Node>, Arc<AnalyzerCatalog>)> {
+    let mut node = Cow::Borrowed(&parsed.node);
+    crate::compat::temporary_routines::bypass(&mut node, names.catalog(), path);
     if !parsed.text().to_ascii_lowercase().contains("pg_") {
-        return Ok((Cow::Borrowed(&parsed.node), names));
+        return Ok((node, names));
     }
-    let mut node = parsed.node.clone();
+    let mut node = node.into_owned();
     let names = system::put_into_text(&mut node, names, path)?;
     Ok((Cow::Owned(node), names))
 }
@@ -333,6 +335,7 @@ impl Statement {
             privileges::check_schemas(&query, authorship, runtime, &*authority)?;
             row_security::apply(&mut query, runtime, names, &*authority, authorship)?;
             refusal = privileges::check(&query, names, &*authority).err();
+            each_query(&mut query, &mut crate::functions::partition_classes::check_calls);
         }
         query.perms.clear();
         base_type::retype(&mut query, names.catalog(), declared);
@@ -359,6 +362,7 @@ impl Statement {
         system::settle_table_oids(&mut query);
         let statement = Statement { query, names, refusal, collations };
         statement.check()?;
+        statement.check_xmax_uses()?;
         Ok(statement)
     }
 

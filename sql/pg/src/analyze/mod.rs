@@ -14,6 +14,8 @@ mod domain_constraints;
 pub mod fold;
 pub(crate) mod generated_definitions;
 pub mod objects;
+pub mod operator_classes;
+mod partition_keys;
 pub(crate) mod privileges;
 pub mod qualifiers;
 mod renamed_labels;
