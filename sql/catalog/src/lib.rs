@@ -18,6 +18,7 @@
 //! | [`entity`] | one type for every object or part of one, identified by an [`Address`] |
 //! | [`dependency`] | dependencies between objects, for `pg_depend` and DROP |
 //! | [`access`] | owners and privileges |
+//! | [`publication`] | the tables that publications include, and the checks of their replica identity |
 //! | [`placement`] | the placement of tables' replicas and leaders |
 //! | [`analyzer_catalog`] | builds the analyser's catalog (`pg::AnalyzerCatalog`) for a statement |
 //! | [`system`] | `pg_catalog` as rows of a snapshot |
@@ -54,7 +55,9 @@ pub mod operator_class;
 pub mod partition_constraint;
 pub mod placement;
 pub mod planted;
+pub mod properties;
 pub mod protection;
+pub mod publication;
 pub mod record;
 pub mod role;
 mod role_merge;

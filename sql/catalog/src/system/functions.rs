@@ -102,7 +102,10 @@ const FUNCTIONS: &[(&str, Body)] = &[
         match names.0.entity(address) {
             Some(_) => Ok(Datum::text(names.0.described(address))),
             None if let Some(text) = super::internal_objects::description(&names.0, address) => Ok(Datum::text(text)),
-            None => names.inquire(DESCRIBE_OBJECT, &a[1], a),
+            None => match super::object_address::described(&names.0, address)? {
+                Some(shown) => Ok(shown.map_or(Datum::Null, Datum::text)),
+                None => names.inquire(DESCRIBE_OBJECT, &a[1], a),
+            },
         }
     }),
     ("pg_filenode_relation", |names, a| {
@@ -147,6 +150,10 @@ const FUNCTIONS: &[(&str, Body)] = &[
         let key = names.table_of(&a[0]).and_then(|table| table.family.partitioned_by.as_ref());
         Ok(key.map_or(Datum::Null, |key| Datum::text(names.0.without_aliases(key))))
     }),
+    ("pg_get_replica_identity_index", |names, a| {
+        let index = names.table_of(&a[0]).and_then(|table| table.replica_identity_index());
+        Ok(index.map_or(Datum::Null, |(oid, _)| Datum::Oid(oid)))
+    }),
     ("pg_get_ruledef", FunctionCatalog::rule),
     ("pg_get_serial_sequence", |names, a| names.serial_sequence(&a[0], &a[1])),
     ("pg_get_statisticsobjdef", |names, a| names.inquire(pg::STATISTICS_DEFINITION, &a[0], a)),
@@ -184,7 +191,14 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_relation_filenode", |names, a| {
         Ok(names.class_column(("oid", &a[0]), "relfilenode")?.filter(|file| *file != 0).map_or(Datum::Null, Datum::Oid))
     }),
-    ("pg_relation_is_publishable", |_, _| Ok(Datum::Bool(false))),
+    ("pg_relation_is_publishable", |names, a| {
+        let exists = number(&a[0]).and_then(|oid| names.0.securable(oid)).is_some();
+        Ok(if exists {
+            Datum::Bool(names.table_of(&a[0]).is_some_and(|own| own.is_publishable()))
+        } else {
+            Datum::Null
+        })
+    }),
     ("pg_relation_is_updatable", |names, a| match names.table_of(&a[0]) {
         Some(table) => Ok(Datum::Int4(if table.family.materialized.is_none() { ALL_CHANGES } else { 0 })),
         None => names.inquire(RELATION_IS_UPDATABLE, &a[0], &[Datum::Oid(number(&a[0]).unwrap_or(0)), a[1].clone()]),
