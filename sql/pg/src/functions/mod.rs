@@ -15,6 +15,7 @@ pub mod operators;
 pub mod overrides;
 pub(crate) mod partition_classes;
 pub mod partition_tree;
+pub(crate) mod record_functions;
 pub(crate) mod record_image;
 pub(crate) mod sizes;
 pub mod statistics;

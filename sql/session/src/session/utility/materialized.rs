@@ -131,12 +131,16 @@ impl Session {
         self.schema_change(SchemaStatement::Materialized(&change), false).await?;
         let lifted = self.lift_privileges(&shown)?;
         // The query runs as the view's owner, whoever asks for the refresh.
-        let depth = self.enter_frame(&[], Some(snapshot.protection(&Securable::table(&table)).owner))?;
+        let deferred = self.open(false)?.deferred.lock().count();
+        let depth = self.enter_restricted(snapshot.protection(&Securable::table(&table)).owner)?;
         let filled = match (concurrently, with_data) {
             (true, _) => self.replace_rows(&shown, &query),
             (false, true) => self.fill(format!("INSERT INTO {shown} {query}"), (&[], &[])).await.map(drop),
             (false, false) => Ok(()),
         };
+        // A deferred trigger would run as the user who commits.
+        let has_deferred = self.open(false).is_ok_and(|open| open.deferred.lock().count() > deferred);
+        let filled = filled.and(if has_deferred { self.check_unrestricted("fire deferred trigger") } else { Ok(()) });
         self.leave_frames(depth);
         let is_own = |error: &SqlError| !concurrently && error.object.table.as_deref() == Some(table.name.as_str());
         filled.map_err(|error| if is_own(&error) { crate::ddl::index::not_created(error) } else { error })?;
