@@ -101,8 +101,16 @@ impl CatalogChanges {
             (Feature::ExtendedObjects, self.put_objects.iter().any(is_extended)),
             (Feature::ExtendedObjects, roles.is_some_and(|roles| roles.iter().any(|role| role.has_md5_password()))),
             (Feature::Collations, self.uses_collations()),
+            (Feature::ExtendedObjects, self.has_rule_properties()),
         ];
         uses.into_iter().filter_map(|(feature, is_used)| is_used.then_some(feature)).collect()
+    }
+
+    /// Returns true if some rule is disabled or has a comment.
+    fn has_rule_properties(&self) -> bool {
+        let state = crate::descriptor::annotation::AnnotationKind::RuleState;
+        self.put.iter().any(|table| table.family.has_annotation(state))
+            || self.put_objects.iter().any(|object| object.kind == ObjectKind::Rule && object.statements.len() > 1)
     }
 
     fn uses_collations(&self) -> bool {

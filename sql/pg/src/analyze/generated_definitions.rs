@@ -72,6 +72,9 @@ impl AnalyzerCatalog {
         if self.run_domain_constraint_statement(&parsed.node, facts)? {
             return Ok(Some(Vec::new()));
         }
+        if self.run_rule_statement(&parsed.node, facts)? {
+            return Ok(Some(Vec::new()));
+        }
         if self.run_text_search_statement(&parsed.node, facts)?
             || self.comment_on_class_or_family(&parsed.node, facts)?
         {

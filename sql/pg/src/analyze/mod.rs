@@ -22,6 +22,7 @@ mod renamed_labels;
 mod row_filter;
 pub(crate) mod row_security;
 mod row_versions;
+mod rule_statements;
 pub mod securables;
 pub(crate) mod sql_body;
 pub mod system_rows;

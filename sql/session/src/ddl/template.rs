@@ -116,6 +116,13 @@ impl Renumbering {
             }
         }
         table.family.remove_annotations(AnnotationKind::CollatorVersion, |_| true);
+        for topic in [AnnotationKind::IncompleteIndex, AnnotationKind::InheritedIndex, AnnotationKind::RuleState] {
+            table.family.renumber_annotations(topic, |part| self.id(part));
+        }
+        if let Some(mut links) = old.stored_index_links() {
+            self.renumber(links.iter_mut().flat_map(|link| [&mut link.own, &mut link.above]));
+            table.store_index_links(&links);
+        }
         table.family.remove_annotations(AnnotationKind::PartitionConstraint, |_| true);
         for (key, id, name) in old.partition_constraints() {
             table.annotate(AnnotationKind::PartitionConstraint, self.id(key), Some(format!("{},{name}", self.id(id))));

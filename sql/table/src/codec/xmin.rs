@@ -30,7 +30,7 @@ impl Xmin {
     }
 
     /// Hashes a writer's id to a number below 2^31, because some clients send it back as an `integer`.
-    fn hashed(writer_id: u64) -> Self {
+    pub fn hashed(writer_id: u64) -> Self {
         Xmin(((writer_id.wrapping_mul(MULTIPLIER) >> 33) as u32).max(Xmin::FROZEN.0 + 1))
     }
 
@@ -45,6 +45,11 @@ impl Xmin {
     /// Returns this `xmin` as a value of type `xid`.
     pub fn value(self) -> Value {
         Value::Oid(self.0)
+    }
+
+    /// Returns this `xmin` as a number.
+    pub fn number(self) -> u32 {
+        self.0
     }
 
     /// Appends the field that holds this `xmin`. It must be a row's first field.
