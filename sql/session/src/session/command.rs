@@ -85,6 +85,23 @@ impl SchemaStatement<'_> {
 /// Maximum retries of a schema change after a conflict with another one.
 pub(super) const MAX_DDL_RETRIES: u32 = 50;
 
+/// Updates what is derived from the objects that a DDL statement has changed since the catalog `before`.
+async fn settle(
+    gateway: &crate::gateway::Gateway,
+    before: &CatalogSnapshot,
+    pending: &mut PendingDdl,
+) -> SqlResult<()> {
+    owner::settle(before, pending)?;
+    ddl::row_type::settle(before, pending)?;
+    foreign_key::settle(before, pending)?;
+    ddl::partition_constraint::settle(gateway, before, pending).await?;
+    ddl::create_table::check_temporary_names(before, pending)?;
+    comment::settle(before, pending);
+    ddl::statistics::settle(before, pending)?;
+    publication::settle(before, pending)?;
+    Ok(())
+}
+
 impl Session {
     /// Runs a command. `single` means that it is alone in its message and outside of a transaction. The futures of rare
     /// or large commands are boxed, to keep this future small for BEGIN and COMMIT.
@@ -593,14 +610,7 @@ impl Session {
                 catalog::user_types::learn(&before);
             }
         })?;
-        owner::settle(&before, &mut pending)?;
-        ddl::row_type::settle(&before, &mut pending)?;
-        foreign_key::settle(&before, &mut pending)?;
-        ddl::partition_constraint::settle(&self.gateway, &before, &mut pending).boxed().await?;
-        ddl::create_table::check_temporary_names(&before, &pending)?;
-        comment::settle(&before, &mut pending);
-        ddl::statistics::settle(&before, &mut pending)?;
-        publication::settle(&before, &mut pending)?;
+        settle(&self.gateway, &before, &mut pending).boxed().await?;
         let features = ddl::cluster_version::gated_features(&before, &pending);
         self.gateway.check_cluster_version(&features).boxed().await?;
         crate::ddl::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
@@ -610,6 +620,9 @@ impl Session {
             return self.discard_changes(pending, &before).map(|()| None);
         }
         self.keep_changes(pending)?;
+        if self.in_block() && self.open(false)?.txn.is_some() {
+            self.assign_xid().boxed().await?;
+        }
         if locks_late {
             // The ACCESS EXCLUSIVE lock was postponed to the end of an online table rewrite. Take it now, in case no
             // rewrite was needed.

@@ -1,7 +1,8 @@
 //! Transaction ids and snapshots for SQL functions such as `pg_current_xact_id()` (manual, 9.26.8).
 //!
-//! A transaction gets its id when it first asks for it. The id is a new PD timestamp, so ids grow in real time on all
-//! nodes. The start timestamp is not used, because it may have been prefetched before the transaction began.
+//! A transaction gets its id when it asks for it, or changes the schema in a block. The id is a new PD timestamp,
+//! so ids grow in real time on all nodes. The start timestamp is not used, because it may have been prefetched before
+//! the transaction began.
 
 use std::time::Duration;
 
@@ -50,6 +51,11 @@ impl Session {
     /// Returns the id of the open transaction, and assigns it at the first call.
     pub(super) async fn xid(&mut self) -> SqlResult<u64> {
         self.txn().await?;
+        self.assign_xid().await
+    }
+
+    /// Like [`Self::xid`], for a transaction that has begun. Does not take its snapshot.
+    pub(super) async fn assign_xid(&mut self) -> SqlResult<u64> {
         let known = self.backend.xid();
         if known != 0 && known != PENDING_XID {
             return Ok(known);
@@ -64,7 +70,7 @@ impl Session {
         Ok(assignment.xid)
     }
 
-    /// Returns `xmin:xmax:xip_list` as a value of the type `type_oid`. The list has the running transactions of all nodes.
+    /// Returns `xmin:xmax:xip_list` as a value of the type `type_oid`. It lists the transactions of all nodes.
     pub(super) async fn xid_snapshot(&mut self, type_oid: u32) -> SqlResult<Datum> {
         self.txn().await?;
         let text = match (self.open(false)?.fixed_snapshot(), self.backend.xid_snapshot()) {
