@@ -27,6 +27,7 @@ DROP TABLE c;
 -- SET NULL fails unless a cascade has removed the row before.
 CREATE TABLE c (owner int REFERENCES p ON DELETE CASCADE, needed int NOT NULL REFERENCES p ON DELETE SET NULL);
 INSERT INTO c VALUES (90, 10);
+\set SHOW_CONTEXT never
 DELETE FROM p;
 UPDATE c SET owner = 10, needed = 90;
 BEGIN;

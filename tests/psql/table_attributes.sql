@@ -30,6 +30,29 @@ CREATE TABLE defaults (a int DEFAULT 1, b varchar(5) DEFAULT 'x', c numeric DEFA
 ALTER TABLE defaults ALTER a TYPE bigint, ALTER b TYPE text, ALTER c TYPE int, ALTER d TYPE text, ALTER e TYPE varchar(9), ALTER f TYPE bigint;
 \d defaults
 INSERT INTO defaults DEFAULT VALUES RETURNING *;
+CREATE TYPE mood AS ENUM ('ok');
+CREATE TYPE pair AS (x int, y varchar(2));
+CREATE DOMAIN four AS int DEFAULT 4;
+CREATE DOMAIN needed AS int NOT NULL;
+CREATE FUNCTION drawn(x float8 DEFAULT random()) RETURNS float8 LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN x; END';
+CREATE TABLE changed (id serial, a int, b int, c numeric(5, 2) DEFAULT NULL, d pair GENERATED ALWAYS AS ((id, 'x')) STORED);
+INSERT INTO changed (a) VALUES (1), (2);
+ALTER TABLE changed ALTER a TYPE pair USING (a, 'long');
+ALTER TABLE changed ALTER a TYPE pair USING (a, 'b'), ALTER b TYPE mood USING 'ok', ALTER c TYPE float8;
+ALTER TABLE changed ADD e four, ADD f float8 DEFAULT drawn();
+ALTER TABLE changed ADD g needed;
+CREATE INDEX ON changed ((f + drawn()));
+SELECT count(DISTINCT f) FROM changed;
+SELECT a, b, d, e FROM changed ORDER BY id;
+\d changed
+CREATE TABLE counted (id serial);
+ALTER TABLE counted ALTER id TYPE uuid USING NULL;
+ALTER TABLE counted ADD g needed, ALTER id TYPE bigint;
+BEGIN;
+ALTER TABLE counted ALTER id SET STATISTICS 5;
+SELECT mode FROM pg_locks WHERE relation = 'counted'::regclass
+  AND virtualtransaction = (SELECT virtualtransaction FROM pg_locks WHERE transactionid = pg_current_xact_id()::xid);
+ROLLBACK;
 CREATE TABLE own (a int CHECK (tableoid::regclass::text = 'own'));
 CREATE TABLE heir () INHERITS (own);
 INSERT INTO own VALUES (1);

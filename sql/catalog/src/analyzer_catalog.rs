@@ -248,8 +248,23 @@ pub fn with_dependents(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Ana
 
 /// Returns the catalog in which to analyse `text`, a new expression (such as a check) of the table or domain `owner`.
 pub fn for_expression(text: &str, owner: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
+    for_text((pg::binding::TextKind::Expression, text), owner, snapshot)
+}
+
+/// Like [`for_expression`], for a text of any kind. The catalog also has the type that the text is assigned to.
+pub fn for_text(
+    (kind, text): (pg::binding::TextKind, &str),
+    owner: u32,
+    snapshot: &CatalogSnapshot,
+) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut wanted = RequestedObjects { runs: false, ..RequestedObjects::new(text, snapshot) };
     snapshot.by_id(owner).into_iter().for_each(|table| wanted.one(table));
+    if let pg::binding::TextKind::Assignment(oid, _) = kind
+        && let Some(id) = pg::oids::definer_of_type(oid)
+    {
+        snapshot.by_id(id).into_iter().for_each(|table| wanted.one(table));
+        wanted.by_id(id);
+    }
     wanted.by_id(owner);
     wanted.unnamed();
     wanted.follow();

@@ -115,7 +115,7 @@ impl CatalogSnapshot {
         let (mut catalog, mut bare) = (self.clone(), table.without_expressions());
         bare.family = self.by_id(table.id).map(|known| known.family.clone()).unwrap_or_default();
         catalog.put(Arc::new(bare));
-        let names = analyzer_catalog::for_expression(text.1, table.id, &catalog)?;
+        let names = analyzer_catalog::for_text(text, table.id, &catalog)?;
         Ok(names.bind_text(Some(table.id), text, facts, &names)?)
     }
 

@@ -114,6 +114,20 @@ pub fn behaviour(expr: &Expr) -> (Volatility, bool) {
     inner.fold(own, |(volatility, asks), (other, others)| (volatility.max(other), asks || others))
 }
 
+/// Returns the volatility of the default arguments that an expression's calls of user-defined functions get.
+pub fn default_argument_volatility(expr: &Expr) -> Volatility {
+    let mut greatest = Volatility::Immutable;
+    if let ExprKind::Func(call) = &expr.kind
+        && object_of(call.oid).is_some()
+        && let Ok(arguments) = rupg_analyze::expand_arguments(call)
+        && arguments.len() > call.args.len()
+    {
+        let defaults = arguments.iter().filter(|argument| !call.args.contains(argument));
+        greatest = defaults.map(|argument| behaviour(argument).0).fold(greatest, Ord::max);
+    }
+    expr.children().into_iter().map(default_argument_volatility).fold(greatest, Ord::max)
+}
+
 impl Statement {
     /// Makes the statement's user-defined functions visible to [`function`] on this thread again. They are held in a
     /// thread-local registry, which parsing or formatting a value may have overwritten.

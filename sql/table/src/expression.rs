@@ -118,15 +118,15 @@ fn result_type(statement: &Statement) -> SqlResult<ColumnType> {
 }
 
 impl Expression {
-    /// Compiles `query`, which returns one value computed from a row of `table`. With `column`, the value gets the
-    /// assignment cast to that column's type.
+    /// Compiles `sql`, which computes one value from a row of `table`. With `column`, it writes that column of
+    /// [`ASSIGNED`], so that the value gets the assignment cast to the column's type.
     fn new(
-        query: String,
+        sql: &str,
         callable: &ReferencedRoutines,
         table: Option<&TableDescriptor>,
         column: Option<&ColumnDescriptor>,
     ) -> SqlResult<Self> {
-        let (mut names, mut sql) = (callable.names()?, query);
+        let mut names = callable.names()?;
         if let Some(table) = table {
             let columns = Vec::from_iter(table.visible().map(|(_, column)| new_column(column)));
             names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?;
@@ -134,10 +134,9 @@ impl Expression {
         }
         if let Some(column) = column {
             names.add_table(ASSIGNED_ID, ("public", ASSIGNED), &[new_column(column)], &[])?;
-            sql = format!("INSERT INTO public.{} {sql}", quoted(ASSIGNED));
         }
         callable.add_relations(&mut names)?;
-        let statement = analysed(&sql, names)?;
+        let statement = analysed(sql, names)?;
         let gives = column.map_or_else(|| result_type(&statement), |column| Ok(column.column_type))?;
         statement.recall_functions();
         let (mut expr, mut reads) = (only_value(&statement)?, BTreeMap::new());
@@ -146,6 +145,7 @@ impl Expression {
             false if is_immutable(&expr) => Volatility::Immutable,
             false => Volatility::Stable,
         };
+        let volatility = volatility.max(tree::default_argument_volatility(&expr));
         let checks_domain =
             expr.find(0, &mut |part, _| matches!(part.kind, ExprKind::CoerceToDomain(..)).then_some(())).is_some();
         let calls_users = statement.calls_users();
@@ -177,7 +177,8 @@ impl Expression {
 
     /// Compiles a column's DEFAULT, including the assignment cast to the column's type.
     pub fn default(text: &str, column: &ColumnDescriptor, callable: &ReferencedRoutines) -> SqlResult<Self> {
-        Self::new(format!("VALUES ({text})"), callable, None, Some(column)).map_err(|error| match error.sqlstate {
+        let sql = format!("INSERT INTO public.{} VALUES ({text})", quoted(ASSIGNED));
+        Self::new(&sql, callable, None, Some(column)).map_err(|error| match error.sqlstate {
             SqlState::DATATYPE_MISMATCH => {
                 let message = error.message.replacen(" but expression is of", " but default expression is of", 1);
                 SqlError::new(error.sqlstate, message).with_hint("You will need to rewrite or cast the expression.")
@@ -199,7 +200,7 @@ impl Expression {
 
     /// Compiles an expression of any type over a table's rows.
     pub fn computed(text: &str, table: &TableDescriptor) -> SqlResult<Self> {
-        Self::new(select(text, table), &table.family.callable, Some(table), None)
+        Self::new(&select(text, table), &table.family.callable, Some(table), None)
     }
 
     /// Returns the type of an expression over a table's rows, and whether it calls a function that is not IMMUTABLE.
@@ -207,7 +208,9 @@ impl Expression {
     pub fn described(text: &str, table: &TableDescriptor, catalog: &CatalogSnapshot) -> SqlResult<(ColumnType, bool)> {
         let sql = select(text, table);
         let statement = analysed(&sql, Arc::unwrap_or_clone(analyzer_catalog::of(&sql, catalog)?))?;
-        Ok((result_type(&statement)?, statement.is_mutable()))
+        statement.recall_functions();
+        let of_defaults = tree::default_argument_volatility(&only_value(&statement)?);
+        Ok((result_type(&statement)?, statement.is_mutable() || of_defaults != Volatility::Immutable))
     }
 
     /// Returns the expression's result type.
@@ -228,7 +231,18 @@ impl Expression {
     /// Compiles an expression over a table's rows, with the assignment cast to `column`. Fails with 42804 if there is
     /// no such cast.
     pub fn assigned(text: &str, table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<Self> {
-        Self::new(select(text, table), &table.family.callable, Some(table), Some(column))
+        let (target, callable) = (quoted(ASSIGNED), &table.family.callable);
+        let sql = format!("INSERT INTO public.{target} {}", select(text, table));
+        Self::new(&sql, callable, Some(table), Some(column)).or_else(|error| {
+            if error.sqlstate != SqlState::CANNOT_COERCE {
+                return Err(error);
+            }
+            // A row constructor can be cast to a composite type only where it is written, not as a query's column.
+            let (schema, name) = (quoted(&table.schema), quoted(&table.name));
+            let sql = format!("UPDATE public.{target} SET {target} = ({text}) FROM {schema}.{name}");
+            let column = ColumnDescriptor { name: ASSIGNED.to_owned(), ..column.clone() };
+            Self::new(&sql, callable, Some(table), Some(&column))
+        })
     }
 
     /// Returns the expression after constant folding with `fold`, a function of [`pg::fold`]. If folding fails, returns

@@ -106,7 +106,11 @@ pub fn datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
         Value::Numeric(v) if !column_type.is_opaque() => numeric(&v)?,
         other => {
             let oid = column_type.pg_type.oid();
-            Datum::Other(pg::io::send(oid, &pg::io::fitting(oid, column_type.type_mod, other)?)?.into())
+            let sent = pg::io::send(oid, &pg::io::fitting(oid, column_type.type_mod, other)?);
+            if sent.as_ref().is_err_and(|error| error.state() == pg::SqlState::UNDEFINED_FUNCTION) {
+                return Err(SqlError::unsupported(format!("storing a value of type {}", pg::types::shown(oid))));
+            }
+            Datum::Other(sent?.into())
         }
     })
 }

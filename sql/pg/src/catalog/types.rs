@@ -262,6 +262,14 @@ pub fn is_domain(oid: u32) -> bool {
     object_of(oid).is_some() && below_domains(oid, -1).0 != oid
 }
 
+/// Returns true for a domain that has a CHECK or NOT NULL constraint, or is based on one that has.
+pub fn has_constraints(oid: u32) -> bool {
+    use_learned_for(oid);
+    let domain = |oid: u32| builtin::type_by_oid(oid).filter(|row| row.kind == b'd');
+    let mut levels = std::iter::successors(domain(oid), |row| domain(row.base));
+    levels.any(|row| builtin::domain_by_oid(row.oid).is_some_and(|own| own.not_null || !own.checks.is_empty()))
+}
+
 /// True for an extension-defined type, and for a domain over such a type.
 pub fn is_of_extension(oid: u32) -> bool {
     use_learned_for(oid);

@@ -176,27 +176,21 @@ impl AlterScope<'_> {
         };
         let source = match (source, new.columns[at].default.clone()) {
             (Some(source), _) => Some(source),
-            // The column has no default of its own, but its type is a domain. Evaluate the domain's default and
-            // constraints for each existing row.
+            // The column has no default of its own, but its type is a domain, which may have a default and constraints.
             (None, None) if pending.catalog.has_domain(new.columns[at].column_type.pg_type.oid()) => {
                 let parts = pending.catalog.parts_of_type(new.columns[at].column_type.pg_type.oid());
                 if parts.iter().filter_map(|id| pending.catalog.object(*id)).any(|part| !part.tables.is_empty()) {
                     return Err(SqlError::unsupported("ADD COLUMN of a domain whose default is drawn from a sequence"));
                 }
                 let default = Expression::default("DEFAULT", &new.columns[at], &new.family.callable)?;
-                Some(Source::Computed(Arc::new(default)))
+                let has_constraints = pg::types::has_constraints(new.columns[at].column_type.pg_type.oid());
+                self.fill_with(&mut new, default, has_constraints)?
             }
             (None, None) => None,
             (None, Some(text)) => {
                 let callable = new.family.callable.clone().with_late_sequences(&text, &pending.catalog);
                 let default = Expression::default(&text, &new.columns[at], &callable)?;
-                if default.is_volatile() {
-                    Some(Source::Computed(Arc::new(default)))
-                } else {
-                    let value = default.eval(&[], &self.transaction.evaluator)?;
-                    set_missing(&mut new, at, &value);
-                    None
-                }
+                self.fill_with(&mut new, default, false)?
             }
         };
         let Some(source) = source else {
@@ -210,6 +204,17 @@ impl AlterScope<'_> {
         let sources = (0..at).map(Source::Column).chain([source]).collect();
         let change = Rewrite { new, sources, checks: Vec::new() };
         rewrite(self.gateway, pending, table, change, self.transaction).await
+    }
+
+    /// Returns the source of the last column of `new` if its default must be evaluated for each existing row: with
+    /// `per_row`, or if it is volatile. Otherwise evaluates it once, for all of them.
+    fn fill_with(&self, new: &mut TableDescriptor, default: Expression, per_row: bool) -> SqlResult<Option<Source>> {
+        if per_row || default.is_volatile() {
+            return Ok(Some(Source::Computed(Arc::new(default))));
+        }
+        let at = new.columns.len() - 1;
+        set_missing(new, at, &default.eval(&[], &self.transaction.evaluator)?);
+        Ok(None)
     }
 
     /// Adds a generated column, the last column of `new`. Rewrites the table to compute its value for the existing
@@ -422,6 +427,9 @@ fn conversion(
         Some(_) => cannot_cast("result of USING clause for column", column, to)
             .with_hint("You might need to add an explicit cast."),
     })?;
+    if column.sequence.is_some() && Expression::default("0::int8", &new.columns[at], &table.family.callable).is_err() {
+        return Err(cannot_cast("default for column", column, to));
+    }
     // A default that no built-in cast converts may still have a user-defined one.
     if let Some(text) = &new.columns[at].default
         && new.columns[at].sequence.is_none()

@@ -134,6 +134,10 @@ pub fn keep_constants(catalog: &CatalogSnapshot, table: &mut TableDescriptor, at
         Ok(())
     };
     if let (Some(default), None) = (&mut table.columns[at].default, column.sequence) {
+        let old = column.column_type.pg_type.row();
+        if pg::oids::definer_of_type(old.oid).is_none() && pg::binding::same_expression(default, "NULL") {
+            *default = format!("NULL::pg_catalog.{}", pg::quoted(old.name));
+        }
         keep((column.assignment(), default))?;
     }
     table.texts_mut().into_iter().filter(|(kind, text)| kind.columns(text).contains(&column.name)).try_for_each(keep)

@@ -46,14 +46,25 @@ fn is_computed(catalog: &CatalogSnapshot, column: &ColumnDefinition, facts: &Ses
     let is_volatile = |expression: &str| {
         let query = format!("SELECT {expression}");
         let (parsed, names) = (object::parsed(&query).ok()?, analyzer_catalog::of(&query, catalog).ok()?);
-        Some(pg::Statement::new(&parsed, names, &[], false, facts).ok()?.is_volatile())
+        let statement = pg::Statement::new(&parsed, names, &[], false, facts).ok()?;
+        statement.recall_functions();
+        let of_defaults = pg::tree::default_argument_volatility(&statement.query().targets.first()?.expr);
+        Some(statement.is_volatile() || of_defaults == pg::tree::Volatility::Volatile)
     };
     match &column.value {
-        _ if of.is_some_and(|of| pg::types::is_domain(of.pg_type.oid())) => true,
-        None => false,
+        _ if of.is_some_and(|of| pg::types::has_constraints(of.pg_type.oid())) => true,
+        None => of.is_some_and(|of| has_volatile_default(of, catalog)),
         Some(ColumnValue::Default(expression)) => is_volatile(&expression.text) == Some(true),
         Some(_) => true,
     }
+}
+
+/// Returns true for a domain whose default is volatile.
+fn has_volatile_default(column_type: ColumnType, catalog: &CatalogSnapshot) -> bool {
+    let (column, callable) =
+        (catalog::ColumnDescriptor::new(1, "value", column_type), catalog.callable(["DEFAULT"].into_iter()));
+    pg::types::is_domain(column_type.pg_type.oid())
+        && table::expression::Expression::default("DEFAULT", &column, &callable).is_ok_and(|own| own.is_volatile())
 }
 
 fn converts_values(
