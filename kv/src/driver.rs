@@ -13,9 +13,9 @@ use proto::{
         RegionStatus, SafePointGrant, StoreStatus,
     },
 };
-use raftstore::MonotonicClock;
+use raftstore::{MonotonicClock, Target};
 
-use crate::{deadlock::Deadlock, row_locks::WaitEdge};
+use crate::{deadlock::Deadlock, packed::PackedRows, row_locks::WaitEdge};
 
 /// The failure of a call that got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -37,6 +37,20 @@ pub struct Reply {
     pub chunk: Option<ScanChunk>,
 }
 
+/// A read that this node's own store may answer from its row cache, without a request and without waiting.
+#[derive(Clone, Copy, Debug)]
+pub struct CachedRead {
+    /// The region of the first key.
+    pub target: Target,
+    /// The timestamp of the snapshot.
+    pub ts: Timestamp,
+    /// Whether the store is to answer as a follower. Otherwise it must lead the region.
+    pub is_follower: bool,
+}
+
+/// The first rows of a span, and the part of the span that is still to be scanned, if any.
+pub type CachedPage = (PackedRows, Option<KeyRange>);
+
 /// Sends requests to the kv service of any store. Calls to this node's own store skip serialization.
 #[async_trait]
 pub trait Rpc: Send + Sync + 'static {
@@ -44,6 +58,14 @@ pub trait Rpc: Send + Sync + 'static {
     async fn call(&self, store: StoreId, request: KvRequest) -> Result<Reply, RpcError>;
     /// Returns this node's own store, if it has one. It is preferred where any store will do.
     fn local_store(&self) -> Option<StoreId>;
+    /// Reads keys from the row cache of this node's store; see `Service::get_cached`.
+    fn get_cached(&self, _read: CachedRead, _keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
+        None
+    }
+    /// Scans a span in the row cache of this node's store; see `Service::scan_cached`.
+    fn scan_cached(&self, _read: CachedRead, _span: &KeyRange, _limit: usize, _reverse: bool) -> Option<CachedPage> {
+        None
+    }
 }
 
 /// The failure of a request to PD.

@@ -95,7 +95,10 @@ pub use client::{
     LockRelease, LockedRow, OnLocked, OwnChange, Page, PairedTxnId, RegionRoute, ReinsertedKey, RoundTrips, RowLock,
     RowStatus, Savepoint, Scan, ScanOptions, SpanOptions, SpanPage, SubstituteSnapshot, Tickets, Txn,
 };
-pub use driver::{Clock, GatewayService, Pd, PdError, Reply, Rpc, RpcError, ScanChunk, ScanSink, Spawn, StoreScan};
+pub use driver::{
+    CachedPage, CachedRead, Clock, GatewayService, Pd, PdError, Reply, Rpc, RpcError, ScanChunk, ScanSink, Spawn,
+    StoreScan,
+};
 pub use error::Error;
 pub use flow_control::Replication;
 pub use graphs::{DistanceToQuery, EntrySink, KeyTest, VectorGraph, VectorSearch};

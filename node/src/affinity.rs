@@ -58,6 +58,8 @@ struct Window {
     since: Option<Instant>,
     requests: u64,
     gateways: Vec<(StoreId, u64)>,
+    /// The reads that the gateways' own follower replicas have served.
+    follower_reads: u64,
     commits: u64,
     spanning: u64,
     /// The primary lock keys of the latest commits that also wrote other regions.
@@ -122,13 +124,20 @@ impl Window {
 }
 
 impl AffinityCounter {
+    /// Counts reads that a gateway's own follower replica has served. They show that the region's only gateway is busy,
+    /// but win no majority: a gateway that needs the leader gains more from having it near.
+    pub fn add_follower_reads(&mut self, count: u32) {
+        self.window.follower_reads += u64::from(count);
+    }
+
     /// Counts a request to the region. At the end of a counting window with at least `least_per_s` × `WINDOW` requests,
     /// it decides which SQL gateway uses the region most. Returns `true` if that gateway has changed.
     pub fn count(&mut self, now: Instant, request: &Request<'_>, least_per_s: u64) -> bool {
         self.window.add(request);
         let elapsed = now.since(*self.window.since.get_or_insert(now));
+        let least = (least_per_s * EARLY_SECONDS).saturating_sub(self.window.follower_reads);
         let is_evident = elapsed >= EARLY_WINDOW
-            && matches!(self.window.gateways[..], [(_, count)] if count >= least_per_s * EARLY_SECONDS)
+            && matches!(self.window.gateways[..], [(_, count)] if count >= least)
             && self.current(now).is_none();
         // Timestamp requests are exempt: their minimum rate already gives a large sample.
         let is_contested = self.window.gateways.len() > 1 && matches!(self.majority, Majority::TwoThirds);
@@ -234,6 +243,17 @@ mod tests {
                 !(1..3).any(|second| tally.count(at(second), &request(3, 1000), 10)),
                 "a change takes a whole window"
             );
+        }
+    }
+
+    #[test]
+    fn follower_reads_count_only_for_the_only_gateway() {
+        let request = |gateway| Request { gateway: StoreId(gateway), count: 1, commit: None };
+        for (first, is_news) in [(2, true), (1, false)] {
+            let mut tally = AffinityCounter::default();
+            assert!(!tally.count(at(0), &request(first), 10));
+            tally.add_follower_reads(1000);
+            assert_eq!(tally.count(at(1), &request(2), 10), is_news);
         }
     }
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use kv::{Clock, Reply, Rpc, RpcError, Service, StoreScan};
+use kv::{CachedPage, CachedRead, Clock, Reply, Rpc, RpcError, Service, StoreScan};
 use proto::{
-    ClusterId, PROTOCOL_VERSION, StoreId,
+    ClusterId, KeyRange, PROTOCOL_VERSION, RegionId, StoreId,
     wire::{KvRequest, KvResponse, RegionError, kv_request::Body as Asked, kv_response::Body},
 };
 
@@ -84,6 +84,26 @@ impl KvRpc {
         }
     }
 
+    /// Runs `read_cache`, a read of this store's row cache that begins at `key`, and counts it. `bytes` measures its
+    /// result. A traced statement gets `None`, so that its reads are calls with spans.
+    fn cached<T>(
+        &self,
+        (read, key): (CachedRead, &Bytes),
+        read_cache: impl FnOnce() -> Option<T>,
+        bytes: impl FnOnce(&T) -> usize,
+    ) -> Option<T> {
+        if raftstore::trace::is_traced() {
+            return None;
+        }
+        if read.is_follower {
+            self.load.note_follower_read(read.target.region);
+            return read_cache();
+        }
+        let (result, counted) = (read_cache()?, RequestSample::of_short_read(read.target.region, key, self.store));
+        self.load.count(self.clock.now(), counted, &KvResponse::default(), bytes(&result));
+        Some(result)
+    }
+
     async fn remote(&self, store: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
         let unreachable = |why: String| RpcError::Unreachable(store, why);
         let address = self.book.address(store).ok_or_else(|| unreachable("its address is not known".into()))?;
@@ -133,6 +153,9 @@ impl Rpc for KvRpc {
         header.protocol_version = PROTOCOL_VERSION;
         (header.caller_store, header.caller_boot) = (self.store.0, self.boot_id);
         let region = header.region_id;
+        if store != self.store {
+            header.follower_reads = self.load.take_follower_reads(RegionId(region));
+        }
         let span = raftstore::child_span!("kv.call", otel.name = span_name(&request), store = store.0, region);
         if store == self.store {
             let counted = RequestSample::of(&request);
@@ -144,5 +167,13 @@ impl Rpc for KvRpc {
     }
     fn local_store(&self) -> Option<StoreId> {
         Some(self.store)
+    }
+    fn get_cached(&self, read: CachedRead, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
+        let bytes = |values: &Vec<Option<Bytes>>| values.iter().flatten().map(Bytes::len).sum();
+        self.cached((read, keys.first()?), || self.service.get_cached(read, keys), bytes)
+    }
+    fn scan_cached(&self, read: CachedRead, span: &KeyRange, limit: usize, reverse: bool) -> Option<CachedPage> {
+        let bytes = |(rows, _): &CachedPage| rows.buffer().len();
+        self.cached((read, &span.start), || self.service.scan_cached(read, span, limit, reverse), bytes)
     }
 }

@@ -52,6 +52,8 @@ struct Meter {
     /// The number of requests so far that named a key. A hash of this count decides whether a request's key is sampled.
     keyed: u64,
     tally: AffinityCounter,
+    /// On a follower: the reads of this node's gateway that the leader has not been told of yet.
+    follower_reads: u32,
 }
 
 impl Meter {
@@ -97,9 +99,24 @@ pub struct RequestSample {
     /// `Some` if the request is a prewrite. The inner value is the key of the transaction's primary lock, and is set
     /// only if the transaction also writes keys outside this request.
     prewrite: Option<Option<Bytes>>,
+    /// The reads that the sender's own follower replica has served since its last request.
+    follower_reads: u32,
 }
 
 impl RequestSample {
+    /// Describes a short read that begins at `key`, by the gateway on the node of the store `gateway`.
+    pub fn of_short_read(region: RegionId, key: &Bytes, gateway: StoreId) -> RequestSample {
+        RequestSample {
+            region,
+            write: false,
+            sample: Some(Sample { first: key.clone(), last: None }),
+            bytes: 0,
+            gateway: Some(gateway),
+            prewrite: None,
+            follower_reads: 0,
+        }
+    }
+
     /// Extracts the facts to count from a request. Returns `None` for kinds of requests that are not counted.
     pub fn of(request: &KvRequest) -> Option<RequestSample> {
         let (header, body) = request.header.as_ref().zip(request.body.as_ref())?;
@@ -127,6 +144,7 @@ impl RequestSample {
             bytes: if write { request.encoded_len() as u64 } else { 0 },
             gateway: is_short.then_some(StoreId(header.caller_store)),
             prewrite: prewrite.map(|r| (r.txn_size > r.mutations.len() as u64).then(|| r.primary.clone())),
+            follower_reads: header.follower_reads,
         })
     }
 }
@@ -136,8 +154,8 @@ impl LoadMeter {
         &self.shards[(region.0 % SHARDS as u64) as usize]
     }
 
-    /// Adds a served request to its region's load. If the request is a scan that returned columnar data instead of
-    /// rows, `chunk_bytes` is the size of that data.
+    /// Adds a served request to its region's load. `chunk_bytes` is the size of the data that was returned
+    /// beside `response`, such as the columns of a pushed-down scan.
     pub fn count(&self, now: Instant, request: RequestSample, response: &KvResponse, chunk_bytes: usize) {
         if response.region_error.is_some() {
             return;
@@ -160,12 +178,27 @@ impl LoadMeter {
         if let Some(sample) = request.sample {
             meter.sample(sample);
         }
+        meter.tally.add_follower_reads(request.follower_reads);
         let commit = request.prewrite.as_ref().map(|primary| primary.as_ref().map_or(Commit::Here, Commit::Spanning));
         if let Some(gateway) = request.gateway
             && meter.tally.count(now, &affinity::Request { gateway, count: 1, commit }, LEAST_REQUESTS_PER_S)
         {
             self.news.lock().insert(request.region);
         }
+    }
+
+    /// Records a read that this node's gateway has directed to this store's follower replica.
+    pub fn note_follower_read(&self, region: RegionId) {
+        let mut shard = self.shard(region).lock();
+        if shard.len() < REGIONS_MAX / SHARDS {
+            let meter = shard.entry(region).or_default();
+            meter.follower_reads = meter.follower_reads.saturating_add(1);
+        }
+    }
+
+    /// Returns the number of a region's follower reads since the last call, to be reported to its leader.
+    pub fn take_follower_reads(&self, region: RegionId) -> u32 {
+        self.shard(region).lock().get_mut(&region).map_or(0, |meter| std::mem::take(&mut meter.follower_reads))
     }
 
     /// Records that PD has issued `count` timestamps to `gateway`. These counts let the PD role move to the node that

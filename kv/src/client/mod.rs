@@ -14,6 +14,7 @@
 mod active_timestamps;
 mod backoff;
 mod buffer;
+mod cached_read;
 mod cleanup;
 mod commit;
 pub mod committer;

@@ -122,7 +122,7 @@ impl Txn {
 
     /// Merges the transaction's buffered writes into a page of rows from a store. In a serializable transaction, also
     /// adds the covered range to the read set, for validation at commit.
-    fn complete_page(
+    pub(super) fn complete_page(
         &self,
         state: &mut State,
         span: &KeyRange,

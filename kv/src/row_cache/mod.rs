@@ -1,4 +1,4 @@
-//! The row cache: the newest version of each key of recently read key ranges, in the leader's memory. Pure logic,
+//! The row cache: the newest version of each key of recently read key ranges, in a store's memory. Pure logic,
 //! without I/O.
 //!
 //! ```text
@@ -24,7 +24,7 @@
 //!   first key written meanwhile.
 //! - A write that cannot be applied to a segment drops the segment.
 //!
-//! Follower reads and pushed-down scans do not use the cache.
+//! Pushed-down scans do not use the cache. A follower uses it only for the repeated reads of its own node's gateway.
 
 mod segment;
 #[cfg(test)]
@@ -176,6 +176,11 @@ impl RowCache {
     /// Returns the newest state of each of `keys`, or `None` where the cache does not know it. See `latest`.
     pub fn latest_of_each(&self, keys: &[Bytes]) -> impl Iterator<Item = Option<LatestState>> {
         self.segments_of(keys).map(|(key, segment)| segment?.latest(key))
+    }
+
+    /// Like [`RowCache::values_at`], for one key.
+    pub fn value_at(&self, key: &[u8], ts: Timestamp) -> Option<Option<Bytes>> {
+        self.holding(key)?.value_at(key, ts)
     }
 
     /// Returns each key's value at `ts`: `Some(None)` if it has no row, `None` if the cache does not know.

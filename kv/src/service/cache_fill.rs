@@ -12,9 +12,9 @@ use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use proto::{KeyRange, Timestamp, keyspace};
-use raftstore::Target;
+use raftstore::{RegionSnapshot, Target};
 
-use super::{Call, caches::Caches};
+use super::{Call, Inner, caches::Caches};
 use crate::{
     RegionStore,
     row_cache::{LARGEST_VALUE_BYTES, Segment},
@@ -37,6 +37,18 @@ struct CacheMiss {
     last: Bytes,
     /// The timestamp of the scan that missed, or zero for a point read. Keys deleted long before it are not cached.
     read_ts: Timestamp,
+    /// Whether a follower read has missed. Other misses are loaded only while this store leads the region.
+    is_follower: bool,
+}
+
+impl CacheMiss {
+    /// Returns a snapshot from which the missed keys can be loaded.
+    fn snapshot(&self, store: &dyn RegionStore) -> Option<RegionSnapshot> {
+        match self.is_follower {
+            true => store.past_snapshot(&self.target, Timestamp::ZERO),
+            false => store.try_snapshot(&self.target)?.ok(),
+        }
+    }
 }
 
 /// The row cache misses of a store whose keys are still to be loaded, oldest first.
@@ -58,23 +70,29 @@ impl Call<'_> {
     /// Queues the keys from `first` to `last` to be loaded into the row cache, after a short scan has read them from
     /// the engine.
     pub(super) fn cache_span(&self, first: &[u8], last: &[u8], read_ts: Timestamp) {
-        let caches = &self.inner.caches;
-        let cache = caches.rows.read();
+        self.inner.queue_fill(self.target, (first, last), read_ts, false);
+    }
+}
+
+impl Inner {
+    /// Queues the keys around `key` to be loaded into the row cache from this store's follower replica.
+    pub(super) fn cache_for_follower(&self, target: Target, key: &[u8]) {
+        self.queue_fill(target, (key, key), Timestamp::ZERO, true);
+    }
+
+    fn queue_fill(&self, target: Target, (first, last): (&[u8], &[u8]), read_ts: Timestamp, is_follower: bool) {
+        let cache = self.caches.rows.read();
         let Some(first) = cache.first_missing(first, last).filter(|_| cache.admits_miss()) else { return };
         drop(cache);
-        let mut queue = caches.fills.lock();
+        let mut queue = self.caches.fills.lock();
         if queue.misses.len() < MAX_QUEUED {
-            queue.misses.push_back(CacheMiss {
-                target: self.target,
-                first,
-                last: Bytes::copy_from_slice(last),
-                read_ts,
-            });
+            let last = Bytes::copy_from_slice(last);
+            queue.misses.push_back(CacheMiss { target, first, last, read_ts, is_follower });
         }
         if !std::mem::replace(&mut queue.has_task, true) {
             drop(queue);
-            let (caches, store) = (Arc::clone(caches), Arc::clone(&self.inner.store));
-            self.inner.spawn.offload(Box::new(move || drain(&caches, &*store)));
+            let (caches, store) = (Arc::clone(&self.caches), Arc::clone(&self.store));
+            self.spawn.offload(Box::new(move || drain(&caches, &*store)));
         }
     }
 }
@@ -87,7 +105,11 @@ fn drain(caches: &Caches, store: &dyn RegionStore) {
     };
     while let Some(miss) = next() {
         caches.rebalance();
-        if let Some(region) = store.leased(&miss.target) {
+        let region = match miss.is_follower {
+            true => miss.snapshot(store).map(|snapshot| snapshot.region),
+            false => store.leased(&miss.target),
+        };
+        if let Some(region) = region {
             let fill = CacheFill { caches, store, miss: &miss, region: &region.range };
             fill.read_ahead();
             fill.missed_keys();
@@ -137,7 +159,7 @@ impl CacheFill<'_> {
         let cache = self.caches.rows.read();
         let (gap, most_rows) = (cache.gap_before(key)?.intersect(self.region)?, cache.limits().rows);
         drop(cache);
-        let snapshot = self.store.try_snapshot(&self.miss.target)?.ok()?;
+        let snapshot = self.miss.snapshot(self.store)?;
         Segment::start_in(&*snapshot.engine, &gap, most_rows).ok()
     }
 
@@ -146,7 +168,7 @@ impl CacheFill<'_> {
         let mut cache = self.caches.rows.write();
         let ((watch, gap), most_rows) = (cache.watch(start), cache.limits().rows);
         drop(cache);
-        let segment = self.store.try_snapshot(&self.miss.target).and_then(Result::ok).and_then(|snapshot| {
+        let segment = self.miss.snapshot(self.store).and_then(|snapshot| {
             Segment::read(&*snapshot.engine, &gap.intersect(&snapshot.region.range)?, most_rows).ok()?
         });
         self.caches.rows.write().offer(watch, segment, self.miss.read_ts)

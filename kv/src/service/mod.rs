@@ -23,6 +23,7 @@
 
 mod blocks;
 mod cache_fill;
+mod cached_read;
 mod caches;
 mod callers;
 mod follower_read;

@@ -54,7 +54,7 @@ impl PdTime {
         })
     }
 
-    fn is_plausible(&self, ts: Timestamp) -> bool {
+    pub(super) fn is_plausible(&self, ts: Timestamp) -> bool {
         let (seen, at) = *self.seen.read();
         if ts <= seen {
             return true;

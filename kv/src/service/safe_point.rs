@@ -100,6 +100,11 @@ impl SafePoint {
         Ok(if ts >= safe_point { Ok(()) } else { Err(wire::SnapshotTooOld { ts: ts.0, safe_point: safe_point.0 }) })
     }
 
+    /// Returns whether [`SafePoint::check`] would accept `ts` without asking PD.
+    pub(super) fn accepts(&self, ts: Timestamp) -> bool {
+        self.holds() && ts >= self.refuse_below()
+    }
+
     fn holds(&self) -> bool {
         (self.clock.now().0.as_nanos() as u64) < self.good_until.load(Ordering::SeqCst)
     }

@@ -200,7 +200,8 @@ impl KeyBatch {
     async fn get(self, txn: &Txn) -> SqlResult<impl Iterator<Item = ((usize, Bytes), Option<Bytes>)> + use<>> {
         let values: SmallVec<[Option<Bytes>; 1]> = match &self.keys[..] {
             [] => SmallVec::new(),
-            [key] => [txn.get(key).await?].into(),
+            keys if let Some(values) = txn.get_cached(keys) => values.into(),
+            [key] => [Box::pin(txn.get(key)).await?].into(),
             keys => Box::pin(txn.get_many(keys)).await?.into(),
         };
         Ok(self.owners.into_iter().zip(self.keys).zip(values))
@@ -208,6 +209,17 @@ impl KeyBatch {
 }
 
 impl IndexRead<'_> {
+    /// Fetches the row of a cursor that has one key left, if this node's row cache has it. That needs no wait. Returns
+    /// `false` if the caller must use [`IndexRead::fill`].
+    pub fn fill_from_cache(self, cursor: &mut IndexCursor) -> bool {
+        let key = cursor.single_key().filter(|_| self.rows_of.is_none());
+        let Some(mut values) = key.and_then(|key| self.txn.get_cached(std::slice::from_ref(key))) else { return false };
+        cursor.given = 0;
+        cursor.rows.clear();
+        cursor.rows.extend(cursor.keys.pop_front().zip(values.pop().flatten()));
+        true
+    }
+
     /// Fetches more rows for the first cursor, which must have returned `Step::Pending`. The same requests also fetch
     /// rows for as many other cursors as fit.
     ///
@@ -278,7 +290,7 @@ impl IndexRead<'_> {
         if let Some(rest) = first.pages.pop_front().and_then(|page| page.rest) {
             let mut pages = match first.ahead.take() {
                 Some(ahead) => ahead.await?,
-                None => self.txn.scan_spans(&[rest], options).await?,
+                None => Box::pin(self.txn.scan_spans(&[rest], options)).await?,
             };
             first.apply_filters(&mut pages, self.reverse);
             // Read ahead, but not at SERIALIZABLE: rows that the query never uses would count as read and could cause
@@ -300,7 +312,10 @@ impl IndexRead<'_> {
             spans.extend(cursor.ranges.drain(..count));
             counts.push(count);
         }
-        let mut pages = self.txn.scan_spans(&spans, options).await?;
+        let mut pages = match &spans[..] {
+            [span] if let Some(page) = self.txn.scan_cached(span, options) => vec![page],
+            spans => Box::pin(self.txn.scan_spans(spans, options)).await?,
+        };
         for (cursor, count) in cursors.iter_mut().zip(counts).rev().filter(|(_, count)| *count > 0) {
             cursor.fetches_rows = self.rows_of.is_some();
             let start = pages.len() - count;

@@ -31,6 +31,12 @@ use crate::execution::{Demand, Execution, LockingRead, NodeRef, Operator};
 /// matters if the join never runs the rescans that it announced.
 const MAX_ANNOUNCEMENTS: usize = 2048;
 
+/// A scan that runs again for each outer row sends this many small requests to the leaders. After that it prefers this
+/// node's replicas, which costs a leader some messages and then saves a round trip for each outer row.
+const LEADER_REQUESTS: u32 = 3;
+/// A request for the rows of fewer outer rows than this counts as small.
+const SMALL_BATCH_SCANS: usize = 16;
+
 /// A future rescan that a lookup join has announced through `prefetch`.
 struct PrefetchHint {
     /// The serialized values of the outer row's columns, which identify the rescan when it starts.
@@ -60,6 +66,8 @@ pub(super) struct ScanState {
     output: Option<Output>,
     corrections: Option<Box<CorrectionMerge>>,
     row_bytes: usize,
+    /// The number of small requests so far, if the scan depends on outer rows.
+    small_requests: u32,
 }
 
 impl Operator for ScanState {
@@ -208,9 +216,18 @@ impl ScanState {
             Access::Index(scan) => (scan.bounds.index.as_deref().filter(|_| !is_index_only), scan.is_backward),
             Access::KeySet(_) | Access::Nearest(_) => (None, false),
         };
-        let txn = txn_of(node, execution);
+        let mut txn = txn_of(node, execution);
+        if !node.header.outer_columns.is_empty() && self.queue.len() < SMALL_BATCH_SCANS {
+            self.small_requests = self.small_requests.saturating_add(1);
+            if self.small_requests > LEADER_REQUESTS && !execution.state.reader.is_unpublished(node.table.storage_id) {
+                txn = std::borrow::Cow::Owned(txn.repeating());
+            }
+        }
         let read = IndexRead { txn: &txn, rows_of, reverse };
         if self.queue.is_empty() {
+            if read.fill_from_cache(&mut self.cursor) {
+                return Ok(());
+            }
             return execution.wait(read.fill(std::slice::from_mut(&mut self.cursor), &mut self.row_bytes));
         }
         self.queue.push_front(std::mem::take(&mut self.cursor));
