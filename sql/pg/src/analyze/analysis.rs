@@ -223,6 +223,10 @@ impl Statement {
         if declared.contains(&oid::VOID) {
             drop_void_arguments(node.to_mut(), declared);
         }
+        let condition = match super::arbiter_condition::has_parameter(&node) {
+            true => super::arbiter_condition::extend(node.to_mut(), &Runtime::naming(facts, &names))?,
+            false => None,
+        };
         loop {
             let analysed = Self::analysed(parsed, &names, facts, declared, &Authorship::User, |runtime| {
                 let mut query = rupg_analyze::analyze(&node, runtime, &parameters)?;
@@ -235,7 +239,12 @@ impl Statement {
                 _ => {
                     let analyse =
                         |node: &Node| rupg_analyze::analyze(node, &Runtime::naming(facts, &names), &parameters);
-                    return analysed.map_err(|error| first_error(&node, error, analyse));
+                    let mut statement = analysed.map_err(|error| first_error(&node, error, analyse))?;
+                    if let Some(condition) = &condition {
+                        let analysed = condition.analyse(statement.parameters(), &Runtime::naming(facts, &names))?;
+                        statement.arbiter_condition = Some(Arc::new(analysed));
+                    }
+                    return Ok(statement);
                 }
             }
         }
@@ -351,7 +360,7 @@ impl Statement {
         let collations = collations.into_iter().map(|own| (own.collation(), own.is_conflict())).collect();
         let names = system::put_in(&mut query, names)?;
         system::settle_table_oids(&mut query);
-        let statement = Statement { query, names, refusal, collations };
+        let statement = Statement { query, names, refusal, collations, arbiter_condition: None };
         statement.check()?;
         Ok(statement)
     }

@@ -2,6 +2,7 @@
 //! constant folding.
 
 pub(crate) mod analysis;
+mod arbiter_condition;
 mod arbiters;
 pub mod binding;
 pub(crate) mod casts;

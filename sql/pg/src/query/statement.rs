@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use rupg_analyze::Query;
+use rupg_analyze::{Expr, Query};
 use rupg_common::{Error, Result};
 use rupg_types::Value;
 
@@ -27,6 +27,8 @@ pub struct Statement {
     pub(crate) refusal: Option<Error>,
     /// For each target, its collation and whether it has conflicting ones. Empty if all follow their types.
     pub(crate) collations: Vec<(Option<crate::collation::Collation>, bool)>,
+    /// The index condition of ON CONFLICT, if its parameters choose among partial indexes.
+    pub(crate) arbiter_condition: Option<Arc<Expr>>,
 }
 
 /// A kind of row security check, named after the rows that are tested against the table's policies.

@@ -64,12 +64,28 @@ pub(super) fn resolve(state: &PlannerState<'_>, query: &Query, write: &WriteClau
         name: write.name.clone(),
         alias: write.alias.clone().or_else(|| Some(scanned?.name.clone())).unwrap_or_else(|| write.name.clone()),
         operations: events.map(|event| StatementTriggers::new(names, &event)).collect::<SqlResult<_>>()?,
-        arbiters: inferred.map(|conflict| conflict.arbiters.iter().map(|at| write.unique[*at].name.clone()).collect()),
+        arbiters: inferred.map(|conflict| arbiter_names(state, write, &conflict.arbiters)).transpose()?,
         names: Arc::clone(names),
         members: members.map(|(oid, table)| (oid, (table, OnceLock::new()))).collect(),
         updated,
         table,
     })
+}
+
+/// Returns the names of the arbiter indexes among those at these places of `write.unique`. Fails with 42P10 if the
+/// statement's parameters leave none.
+fn arbiter_names(state: &PlannerState<'_>, write: &WriteClause, places: &[usize]) -> SqlResult<Vec<String>> {
+    let request = &state.request;
+    let is_top_level = request.statement.query().write.as_ref().is_some_and(|own| own.table == write.table);
+    let excluded =
+        if is_top_level { request.statement.false_arbiters(request.parameters, request.runtime)? } else { Vec::new() };
+    let indexes = places.iter().map(|at| &write.unique[*at]).filter(|index| !excluded.contains(&index.oid));
+    let names = Vec::from_iter(indexes.map(|index| index.name.clone()));
+    if names.is_empty() && !places.is_empty() {
+        let message = "there is no unique or exclusion constraint matching the ON CONFLICT specification";
+        return Err(SqlError::new(catalog::error::SqlState("42P10"), message));
+    }
+    Ok(names)
 }
 
 fn operations(write: &WriteClause) -> Vec<Operation> {
