@@ -27,6 +27,55 @@ pub(crate) struct TriggerCall<'a> {
     pub schema: &'a str,
     pub new: Option<Vec<Value>>,
     pub old: Option<Vec<Value>>,
+    /// The system columns of NEW and of OLD.
+    pub system_columns: [SystemColumns; 2],
+}
+
+/// The system columns of the row OLD or NEW. A value is NULL if it is not known.
+#[derive(Clone, Debug)]
+pub(crate) struct SystemColumns {
+    pub tableoid: Value,
+    pub xmin: Value,
+    pub ctid: Value,
+}
+
+impl SystemColumns {
+    /// The `ctid` of a row that is not stored: `(4294967295,0)`.
+    const NO_CTID: i64 = (u32::MAX as i64) << 16;
+
+    /// Returns the system columns of a row that no table has stored, such as NEW in a BEFORE trigger. PostgreSQL's
+    /// `xmin` of such a row is arbitrary.
+    pub(crate) fn of_unstored() -> Self {
+        SystemColumns { tableoid: Value::Oid(0), xmin: Value::Null, ctid: Value::Int8(Self::NO_CTID) }
+    }
+
+    /// Returns the system columns of a row of the table with this oid. `version` has its `xmin` and `ctid`, or nothing.
+    pub(crate) fn of_stored(table: u32, version: &[Value]) -> Self {
+        let [xmin, ctid] = [0, 1].map(|at| version.get(at).cloned().unwrap_or(Value::Null));
+        SystemColumns { tableoid: Value::Oid(table), xmin, ctid }
+    }
+
+    /// Returns the oid of the type of the system column with this name, if a trigger's rows have it.
+    pub(crate) fn type_of(name: &str) -> Option<u32> {
+        match name {
+            "tableoid" => Some(rupg_types::oid::OID),
+            "xmin" => Some(rupg_types::oid::XID),
+            "ctid" => Some(rupg_types::oid::TID),
+            _ => None,
+        }
+    }
+
+    /// Returns the value of the system column with this name. Fails with 0A000 if it is not known.
+    pub(crate) fn get(&self, name: &str) -> Result<Value> {
+        let value = match name {
+            "tableoid" => Some(&self.tableoid),
+            "xmin" => Some(&self.xmin),
+            "ctid" => Some(&self.ctid),
+            _ => None,
+        };
+        let unknown = || not_yet(&format!("{name} of this row of a trigger"));
+        value.filter(|value| !value.is_null()).cloned().ok_or_else(unknown)
+    }
 }
 
 /// Runs a built-in trigger function. Returns the row to write, or `None` to skip it. Fails with 39P01 if the trigger is

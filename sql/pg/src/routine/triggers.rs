@@ -21,13 +21,26 @@ use crate::{
     extensions::base_type,
     functions::{
         call_scope::{TransitionRows, TransitionTable},
-        trigger_functions::{self, TriggerCall},
+        trigger_functions::{self, SystemColumns, TriggerCall},
     },
     oids::{PLPGSQL, PUBLIC, object_of, oid_of},
-    parse::parsed::{WriteKind, not_yet},
+    parse::{
+        parsed::{WriteKind, not_yet},
+        tokens::Tokens,
+    },
     routine,
     runtime::Runtime,
 };
+
+/// The names of the system columns, by their `attnum` from −1 downwards.
+const SYSTEM_COLUMNS: [&str; 6] = ["ctid", "xmin", "cmin", "xmax", "cmax", "tableoid"];
+/// The system columns that identify a version of a row.
+const VERSION_COLUMNS: [&str; 2] = ["xmin", "ctid"];
+
+/// Returns the name of the system column with this `attnum`, or else an empty name.
+fn system_column(attnum: i16) -> &'static str {
+    usize::try_from(-1 - attnum).ok().and_then(|at| SYSTEM_COLUMNS.get(at).copied()).unwrap_or("")
+}
 
 /// The kind of statement that fires a trigger (`TG_OP`). The values are the bits of `pg_trigger.tgtype`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +102,7 @@ pub struct Trigger {
     operation: Operation,
     timing: Timing,
     condition: Option<Arc<Condition>>,
+    reads_versions: bool,
 }
 
 /// The compiled WHEN condition of a trigger.
@@ -148,15 +162,26 @@ impl AnalyzerCatalog {
         rows.sort_by(|a, b| a.name.cmp(&b.name));
         let prepare = |row: &TriggerRow| {
             let condition = thread_types::restoring(|| self.trigger_condition(row.oid))?.map(Arc::new);
+            let mut columns = condition.iter().flat_map(|condition| &condition.columns);
+            let reads_versions = columns.any(|(_, attnum)| VERSION_COLUMNS.contains(&system_column(*attnum)))
+                || (row.kind & TRIGGER_ROW != 0 && self.may_read_versions(row.function));
             Ok(Trigger {
                 names: Arc::clone(self),
                 row: Arc::new(row.clone()),
                 operation: event.operation,
                 timing,
                 condition,
+                reads_versions,
             })
         };
         rows.into_iter().map(prepare).collect()
+    }
+
+    /// Returns whether the body of a trigger function has a field with the name of one of [`VERSION_COLUMNS`].
+    fn may_read_versions(&self, function: u32) -> bool {
+        let Some(function) = self.catalog().function(function) else { return false };
+        let tokens = Tokens::new(&function.src);
+        (1..tokens.all.len()).any(|at| tokens.word(at - 1) == "." && VERSION_COLUMNS.contains(&&*tokens.name(at)))
     }
 
     fn trigger_condition(&self, trigger: u32) -> Result<Option<Condition>> {
@@ -225,23 +250,40 @@ impl Trigger {
         [self.row.old_table.is_some(), self.row.new_table.is_some()]
     }
 
+    /// Returns whether the trigger may read `xmin` or `ctid` of its rows. The caller must then append those two values
+    /// to each stored row that it passes.
+    pub fn reads_versions(&self) -> bool {
+        self.reads_versions
+    }
+
+    /// Returns the system columns of NEW, or else of OLD. `version` has the values behind the row's visible columns.
+    fn system_columns(&self, is_new: bool, version: &[Value]) -> SystemColumns {
+        match (self.timing, is_new) {
+            (Timing::AfterRow, _) | (Timing::BeforeRow, false) => SystemColumns::of_stored(self.row.relation, version),
+            _ => SystemColumns::of_unstored(),
+        }
+    }
+
     fn table(&self) -> Result<&Relation> {
         self.names.catalog().relation(self.row.relation).ok_or_else(|| Error::internal("a trigger's table has gone"))
     }
 
     /// Returns whether the trigger's WHEN condition is true, or the trigger has none. `old` and `new` hold the visible
-    /// columns of the trigger's table.
+    /// columns of the trigger's table; see also [`Trigger::reads_versions`].
     pub fn condition_holds(&self, old: Option<&[Value]>, new: Option<&[Value]>, runtime: &Runtime<'_>) -> Result<bool> {
         let Some(condition) = &self.condition else { return Ok(true) };
         let value = |&(is_new, attnum): &(bool, i16)| match (if is_new { new } else { old }, attnum) {
             (None, _) => Ok(Value::Null),
             (Some(row), 1..) => Ok(row.get(attnum as usize - 1).cloned().unwrap_or(Value::Null)),
             (Some(row), 0) => {
-                let types = self.table()?.columns.iter().map(|column| column.ty).collect();
-                Ok(Value::Record(Box::new(Record::new(types, row.to_vec()))))
+                let types = Vec::from_iter(self.table()?.columns.iter().map(|column| column.ty));
+                let values = row.iter().take(types.len()).cloned().collect();
+                Ok(Value::Record(Box::new(Record::new(types, values))))
             }
-            (_, rupg_analyze::TABLE_OID_ATTNUM) => Ok(Value::Oid(self.row.relation)),
-            _ => Err(not_yet("a system column other than tableoid in the condition of a trigger")),
+            (Some(row), _) => {
+                let version = row.get(self.table()?.columns.len()..).unwrap_or_default();
+                self.system_columns(is_new, version).get(system_column(attnum))
+            }
         };
         let registers = condition.columns.iter().map(value).collect::<Result<Vec<_>>>()?;
         let runtime = Runtime::new(runtime.facts, &self.names, runtime.host());
@@ -252,12 +294,16 @@ impl Trigger {
     /// rows of OLD TABLE and NEW TABLE.
     pub fn call(
         &self,
-        old: Option<Vec<Value>>,
-        new: Option<Vec<Value>>,
+        mut old: Option<Vec<Value>>,
+        mut new: Option<Vec<Value>>,
         transition: &[Option<TransitionRows>; 2],
         runtime: &Runtime<'_>,
     ) -> Result<Option<Vec<Value>>> {
         let (catalog, relation) = (self.names.catalog(), self.table()?);
+        let system_columns = [(true, &mut new), (false, &mut old)].map(|(is_new, row)| {
+            let version = row.as_mut().map(|row| row.split_off(relation.columns.len().min(row.len())));
+            self.system_columns(is_new, &version.unwrap_or_default())
+        });
         let call = TriggerCall {
             trigger: &self.row,
             when: match self.timing {
@@ -279,6 +325,7 @@ impl Trigger {
             },
             new,
             old,
+            system_columns,
         };
         let own = Runtime::new(runtime.facts, &self.names, runtime.host());
         let function = catalog.function(self.row.function).filter(|known| known.lang == PLPGSQL);

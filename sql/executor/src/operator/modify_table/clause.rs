@@ -6,8 +6,9 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, values},
 };
-use pg::{Operation, RowCheck, Trigger, Value, WriteKind};
+use pg::{Operation, RowCheck, Timing, Trigger, Value, WriteKind};
 use planner::plan::{OldRow, ResultTable, RowColumn, RowConditions, RowRegisters, WriteCommand};
+use proto::version::Feature;
 use table::{codec::Xmin, constraint::RowChange, write::target::failing_row};
 
 use super::ModifyTableCall;
@@ -55,13 +56,31 @@ fn ctid(table: &ResultTable, row: &[Datum], value: &[u8]) -> SqlResult<Value> {
     Ok(table::codec::locator::Locator::of(table.table(), codec, &codec.key(row)?, value)?.value())
 }
 
-fn trigger_rows(table: &TableDescriptor, rows: [Option<&[Datum]>; 2]) -> SqlResult<TriggerRows> {
-    let [old, new] =
-        rows.map(|row| row.map(|row| values_at(table, row, table.visible().map(|(at, _)| at))).transpose());
-    Ok([old?, new?])
-}
-
 impl<'a> ModifyTableCall<'a, '_> {
+    /// Returns OLD and NEW for the row triggers `triggers`, with `xmin` and `ctid` if one of them reads those.
+    fn trigger_rows(
+        &self,
+        table: &ResultTable,
+        triggers: &[Trigger],
+        rows: [Option<&[Datum]>; 2],
+    ) -> SqlResult<TriggerRows> {
+        let descriptor = table.table();
+        let visible = |row: &[Datum]| values_at(descriptor, row, descriptor.visible().map(|(at, _)| at));
+        let mut values = [rows[0].map(visible).transpose()?, rows[1].map(visible).transpose()?];
+        let Some(trigger) = triggers.iter().find(|trigger| trigger.reads_versions()) else { return Ok(values) };
+        let has_xmin = self.session.reader.main().client().pd().known_cluster_version().allows(Feature::RowVersions);
+        let version = |row: &[Datum], stored: &[u8]| -> SqlResult<[Value; 2]> {
+            Ok([if has_xmin { Xmin::of_row(stored)?.value() } else { Value::Null }, ctid(table, row, stored)?])
+        };
+        if let (Some(row), Some(values)) = (rows[0], &mut values[0]) {
+            values.extend(version(row, self.old_value())?);
+        }
+        if let (Some(row), Some(values), Timing::AfterRow) = (rows[1], &mut values[1], trigger.timing()) {
+            values.extend(version(row, &table.target.codec.stamped_value(row, self.new_xmin(table))?)?);
+        }
+        Ok(values)
+    }
+
     /// Fires the BEFORE ROW triggers, which may change `new`. Returns `false` if a trigger has skipped the row.
     pub(super) fn fire_before(
         &self,
@@ -81,7 +100,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         // one by one, to check that after each.
         let is_routed = operation == Operation::Insert && triggers.iter().any(Trigger::is_inherited);
         for some in triggers.chunks(if is_routed { 1 } else { triggers.len() }) {
-            let (rows, runtime) = (trigger_rows(table.table(), [old, new.as_deref()])?, self.execution.runtime);
+            let (rows, runtime) = (self.trigger_rows(table, some, [old, new.as_deref()])?, self.execution.runtime);
             let Some(values) = trigger::fire_for_row(some, rows, self.session.constraints.replica, runtime)? else {
                 return Ok(false);
             };
@@ -115,7 +134,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
         let triggers = &table.triggers(operation).after;
         let (early, late) = triggers.split_at(triggers.partition_point(|trigger| trigger.name() < CONSTRAINT_TRIGGERS));
-        let mut values = if triggers.is_empty() { [None, None] } else { trigger_rows(table.table(), rows)? };
+        let mut values = if triggers.is_empty() { [None, None] } else { self.trigger_rows(table, triggers, rows)? };
         self.queue_triggers(early, operation, &mut values)?;
         match rows {
             [None, Some(new)] => self.queue_constraints(table, RowChange::Insert(new))?,

@@ -216,10 +216,7 @@ impl ModifyTableCall<'_, '_> {
     /// 3. `error` itself.
     #[cold]
     fn earliest_error(&mut self, mut error: SqlError) -> SqlError {
-        // Conflicts, lack of resources, cancellations and internal errors are not caused by a particular row.
-        let is_about_row = |error: &SqlError| {
-            !["08", "40", "53", "55P03", "57", "58", "XX"].iter().any(|class| error.sqlstate.0.starts_with(class))
-        };
+        let is_about_row = |error: &SqlError| pg::host::is_about_row(error.sqlstate.0);
         if !is_about_row(&error) {
             return error;
         }

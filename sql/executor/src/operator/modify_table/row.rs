@@ -316,8 +316,11 @@ impl<'a> ModifyTableCall<'a, '_> {
             return Ok(stale);
         }
         let (new, bytes) = (self.writer(table).begin_update(&change)?, row_bytes(&change.row));
-        let may_wait =
-            self.node.kind == WriteKind::Update && self.state.is_only_write && !self.node.effects.is_observed;
+        // The stored value of the old row is at hand only until the next row is read.
+        let may_wait = self.node.kind == WriteKind::Update
+            && self.state.is_only_write
+            && !self.node.effects.is_observed
+            && !table.triggers(Operation::Update).after.iter().any(pg::Trigger::reads_versions);
         if !may_wait || (self.state.unfinished.is_empty() && new.unique_keys().next().is_none()) {
             self.finish_update(table, &change, new)?;
             return self.finish_row(Row::Stored(table, &change.row), Operation::Update).map(|()| Outcome::Written);

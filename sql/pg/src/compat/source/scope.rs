@@ -65,6 +65,7 @@ fn alias(item: &Node) -> Option<&Alias> {
         Node::RangeVar(table) => table.alias.as_deref(),
         Node::RangeSubselect(query) => query.alias.as_deref(),
         Node::RangeFunction(function) => function.alias.as_deref(),
+        Node::RangeTableFunc(table) => table.alias.as_deref(),
         Node::JoinExpr(join) => join.alias.as_deref(),
         _ => None,
     }
@@ -212,6 +213,10 @@ impl<'a> Scope<'a> {
             Node::RangeSubselect(query) => query.subquery.iter().flat_map(|query| self.output(query)).collect(),
             Node::RangeTableSample(sample) => of(&sample.relation),
             Node::RangeFunction(function) => self.function_columns(function),
+            Node::RangeTableFunc(table) => Vec::from_iter(table.columns.iter().map(|column| match column {
+                Some(Node::RangeTableFuncCol(column)) => column.colname.as_deref().map(str::to_owned),
+                _ => None,
+            })),
             Node::JoinExpr(join) => {
                 let (left, right) = (of(&join.larg), of(&join.rarg));
                 let mut merged = renamed(Vec::new(), &join.usingClause);

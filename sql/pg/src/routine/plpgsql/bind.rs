@@ -17,13 +17,14 @@ use std::{
 use plpgsql::{TypeClass, VariableConflict, VariableId};
 use rupg_analyze::{Env, figure_colname, types};
 use rupg_common::{Error, Result, SqlState};
-use rupg_sql::nodes::{Alias, CommonTableExpr, List, Node, RangeVar, SelectStmt, WindowDef};
+use rupg_sql::nodes::{Alias, CoercionForm, CommonTableExpr, List, Node, RangeVar, SelectStmt, WindowDef};
 use rupg_types::{Value, oid};
 
 use super::{Call, types::Shape};
 use crate::{
     analyze::compat::utility_parameters::reference,
     compat::source::scope::{Scope, is_star},
+    functions::trigger_functions::SystemColumns,
     parse::{
         collate::MARKER,
         in_lists::children,
@@ -34,6 +35,9 @@ use crate::{
 
 /// The columns that every table has.
 const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"];
+
+/// The position that stands for a system column of a trigger's row OLD or NEW.
+const SYSTEM_FIELD: usize = usize::MAX;
 
 /// The variable, or the field of one, that a parameter stands for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +76,11 @@ impl Binding {
         let Parameter { variable, field, oid: analysed, .. } = &self.parameters[position];
         let Some((at, name)) = field else { return Ok(call.values[*variable].clone()) };
         let known = call.shapes[*variable].as_ref().filter(|it| it.fields.get(*at).is_some_and(|it| it.name == *name));
-        let (shape, at) = known.map_or_else(|| call.field(*variable, name), |shape| Ok((shape, *at)))?;
+        let (shape, at) = match known {
+            Some(shape) => (shape, *at),
+            None if *at == SYSTEM_FIELD => return call.system_column(*variable, name),
+            None => call.field(*variable, name)?,
+        };
         if shape.fields[at].oid != *analysed {
             let ([now, before], number) = ([shape.fields[at].oid, *analysed].map(types::name), position + 1);
             let message =
@@ -100,6 +108,10 @@ struct Mentions {
     expanded: BTreeSet<i32>,
     /// The keys of ORDER BY and the like that name an output column.
     output_keys: BTreeSet<i32>,
+    /// The keys of GROUP BY that have the name of an output column. They mean it unless an input column has that name.
+    group_keys: BTreeSet<i32>,
+    /// The locations of XMLTABLE.
+    xml_tables: Vec<i32>,
     /// The keys that may name an output column which comes from `*`.
     possible_output_keys: BTreeSet<i32>,
     /// The items of select lists that have no alias, with the names of their columns.
@@ -182,6 +194,11 @@ impl Mentions {
             Node::RangeVar(table) => self.table(Some(table)),
             Node::RangeSubselect(query) => self.relation(node, query.alias.as_deref()),
             Node::JoinExpr(join) => self.relation(node, join.alias.as_deref().or(join.join_using_alias.as_deref())),
+            Node::RangeTableFunc(table) => {
+                self.qualifiers.extend(table.alias.is_none().then(|| "xmltable".to_owned()));
+                self.xml_tables.push(table.location);
+                self.relation(node, table.alias.as_deref());
+            }
             Node::RangeFunction(function) => {
                 if let (None, Some(Some(Node::List(call)))) = (&function.alias, function.functions.first()) {
                     self.qualifiers.insert(figure_colname(call.first().and_then(Option::as_ref)));
@@ -223,11 +240,29 @@ impl Mentions {
             has_star |= target.val.as_ref().is_some_and(is_star);
             outputs.insert(target.name.as_deref().map_or_else(|| figure_colname(target.val.as_ref()), str::to_owned));
         }
-        for key in select.sortClause.iter().chain(&select.groupClause).chain(&select.distinctClause).flatten() {
+        self.group_by(&select.groupClause, &outputs);
+        for key in select.sortClause.iter().chain(&select.distinctClause).flatten() {
             let key = if let Node::SortBy(item) = key { item.node.as_ref() } else { Some(key) };
             match key.filter(|key| matches!(key, Node::ColumnRef(_))).and_then(reference) {
                 Some((at, name)) if name.len() == 1 && outputs.contains(&name[0]) => _ = self.output_keys.insert(at),
                 Some((at, name)) if name.len() == 1 && has_star => _ = self.possible_output_keys.insert(at),
+                _ => {}
+            }
+        }
+    }
+
+    /// Notes the keys of GROUP BY or of a grouping set that have the name of one of the columns `outputs`.
+    fn group_by(&mut self, keys: &List, outputs: &BTreeSet<String>) {
+        for key in keys.iter().flatten() {
+            match key {
+                Node::GroupingSet(set) => self.group_by(&set.content, outputs),
+                Node::RowExpr(row) if row.row_format == CoercionForm::COERCE_IMPLICIT_CAST => {
+                    self.group_by(&row.args, outputs);
+                }
+                Node::ColumnRef(_) => {
+                    let output = reference(key).filter(|(_, name)| name.len() == 1 && outputs.contains(&name[0]));
+                    self.group_keys.extend(output.map(|(at, _)| at));
+                }
                 _ => {}
             }
         }
@@ -262,6 +297,25 @@ struct Candidate {
     is_replaced: bool,
     /// A column of this name is no conflict.
     yields: bool,
+    /// The reference is a key of GROUP BY that may mean an output column. It is analysed within an expression first,
+    /// where only input columns are visible.
+    is_probe: bool,
+}
+
+impl Candidate {
+    /// Returns whether `error` says that no column has the reference's name.
+    fn is_unknown(&self, error: &Error, tokens: &Tokens<'_>, mentions: &Mentions) -> bool {
+        let is_at = |token: usize| error.position() == Some(tokens.span(token..token + 1).start);
+        // An error within XMLTABLE has the position of its keyword.
+        let mut tables = mentions.xml_tables.iter().filter_map(|location| tokens.at(*location));
+        let is_inside =
+            |first: usize| is_at(first) && (first..tokens.until(first + 2, &[])).contains(&self.tokens.start);
+        let forms = [format!("\"{}\"", self.names[0]), format!(" {} ", self.names.join("."))];
+        matches!(error.state(), SqlState::UNDEFINED_COLUMN | SqlState::UNDEFINED_TABLE)
+            && !self.is_replaced
+            && (is_at(self.tokens.start)
+                || (tables.any(is_inside) && forms.iter().any(|form| error.message().contains(form))))
+    }
 }
 
 /// Returns error 42702 for a name at this byte offset that is both a variable and a column.
@@ -296,25 +350,43 @@ impl Call<'_, '_> {
         loop {
             let (binding, edits) = self.rewrite(&tokens, &mentions, &candidates, scope);
             let types = Vec::from_iter(binding.parameters.iter().map(|parameter| parameter.oid));
-            let attempt = analyse(edits.apply(text).as_deref().unwrap_or(text), &types);
+            let attempt = analyse(edits.apply(text).as_deref().unwrap_or(text), &types).map_err(|it| edits.locate(it));
+            if let Err(error) = &attempt
+                && let Some(at) = candidates.iter().position(|it| it.is_unknown(error, &tokens, &mentions))
+            {
+                if candidates[at].is_probe {
+                    candidates.remove(at);
+                } else {
+                    candidates[at].parameter.clone()?;
+                    candidates[at].is_replaced = true;
+                }
+                continue;
+            }
+            if candidates.iter().any(|it| it.is_probe) {
+                for input in candidates.iter_mut().filter(|it| it.is_probe) {
+                    (input.is_probe, input.is_replaced) = (false, !refuses);
+                }
+                continue;
+            }
             let is_conflict = |it: &&Candidate| refuses && !it.is_replaced && !it.yields && it.parameter.is_ok();
             let conflict = candidates.iter().find(is_conflict).map(|it| ambiguous(&it.names.join("."), start(it)));
             let error = match attempt {
                 Ok(result) => return suspected.or(conflict).map_or(Ok((result, binding, edits)), Err),
-                Err(error) => edits.locate(error),
+                Err(error) => error,
             };
-            let is_unknown = matches!(error.state(), SqlState::UNDEFINED_COLUMN | SqlState::UNDEFINED_TABLE);
-            let is_missing = |it: &&mut Candidate| is_unknown && !it.is_replaced && error.position() == Some(start(it));
-            if let Some(missing) = candidates.iter_mut().find(is_missing) {
-                missing.parameter.clone()?;
-                missing.is_replaced = true;
-            } else if conflict.is_some() {
-                suspected = conflict;
-                candidates.iter_mut().for_each(|it| it.is_replaced |= !it.yields && it.parameter.is_ok());
-            } else {
+            if conflict.is_none() {
                 return Err(error);
             }
+            suspected = conflict;
+            candidates.iter_mut().for_each(|it| it.is_replaced |= !it.yields && it.parameter.is_ok());
         }
+    }
+
+    /// Returns a system column of OLD or NEW, which is NULL if the trigger has no such row.
+    #[cold]
+    fn system_column(&self, variable: VariableId, name: &str) -> Result<Value> {
+        let columns = self.system_columns.get(variable).filter(|_| !self.values[variable].is_null());
+        columns.map_or(Ok(Value::Null), |columns| columns.get(name))
     }
 
     /// Describes a variable, or a field of it, as a parameter.
@@ -323,10 +395,15 @@ impl Call<'_, '_> {
             let ((oid, type_mod), collation) = (self.type_of(variable), self.function.collation_of(variable));
             return Ok(Parameter { variable, field: None, oid, type_mod, collation });
         };
-        let (shape, at) = self.field(variable, name).map_err(|error| match SYSTEM_COLUMNS.contains(&name) {
-            true if error.state() == SqlState::UNDEFINED_COLUMN => not_yet(&format!("{name} as a field of a record")),
-            _ => error,
-        })?;
+        let (shape, at) = match self.field(variable, name) {
+            Err(error) if error.state() == SqlState::UNDEFINED_COLUMN && SYSTEM_COLUMNS.contains(&name) => {
+                let of = SystemColumns::type_of(name).filter(|_| variable < self.system_columns.len());
+                let oid = of.ok_or_else(|| not_yet(&format!("{name} as a field of a record")))?;
+                let field = Some((SYSTEM_FIELD, name.to_owned()));
+                return Ok(Parameter { variable, field, oid, type_mod: -1, collation: 0 });
+            }
+            found => found?,
+        };
         let (own, collation) = (&shape.fields[at], shape.collations.get(at).copied().unwrap_or(0));
         Ok(Parameter { variable, field: Some((at, name.to_owned())), oid: own.oid, type_mod: own.type_mod, collation })
     }
@@ -356,9 +433,13 @@ impl Call<'_, '_> {
                 let known: &Option<BTreeSet<String>> = columns.get_or_init(|| mentions.columns(&*runtime));
                 parts.len() == 1 && known.as_ref().is_none_or(|known| known.contains(parts[0]))
             };
+            let is_probe = mentions.group_keys.contains(location);
+            if is_probe && (program.options.variable_conflict == VariableConflict::UseColumn || !is_column()) {
+                continue;
+            }
             let yields = mentions.possible_output_keys.contains(location);
             let asks = !is_numbered && program.options.variable_conflict != VariableConflict::UseVariable;
-            let is_replaced = !(yields || asks && (mentions.qualifiers.contains(parts[0]) || is_column()));
+            let is_replaced = !(yields || is_probe || asks && (mentions.qualifiers.contains(parts[0]) || is_column()));
             if is_replaced {
                 parameter.clone()?;
             }
@@ -369,6 +450,7 @@ impl Call<'_, '_> {
                 is_expanded: mentions.expanded.contains(location),
                 is_replaced,
                 yields,
+                is_probe,
             });
         }
         Ok(candidates)
@@ -405,6 +487,9 @@ impl Call<'_, '_> {
                 _ => format!(" ${number} "),
             };
             edits.replace(tokens.span(candidate.tokens.clone()), text);
+        }
+        for probe in candidates.iter().filter(|candidate| candidate.is_probe) {
+            edits.append(tokens, probe.tokens.end - 1, " IS NULL ".to_owned());
         }
         for (location, name) in &mentions.items {
             let Some(start) = tokens.at(*location) else { continue };

@@ -38,7 +38,10 @@ use super::frame::Frame;
 use crate::{
     Statement,
     compat::column_definitions::Field,
-    functions::{collations, trigger_functions::TriggerCall},
+    functions::{
+        collations,
+        trigger_functions::{SystemColumns, TriggerCall},
+    },
 };
 
 /// One running call of a function.
@@ -54,13 +57,15 @@ struct Call<'a, 'b> {
     writing_loops: usize,
     /// The statement of the cursor that was fetched from last, with its columns.
     fetched: Option<(Arc<dyn AsRef<Statement>>, Rc<Shape>)>,
+    /// In a trigger function: the system columns of the first two variables, NEW and OLD. Otherwise empty.
+    system_columns: &'a [SystemColumns],
 }
 
 impl<'a, 'b> Call<'a, 'b> {
     fn new(frame: &'a Frame<'b>, function: &'a Compiled, results: Results) -> Self {
         let count = function.program.variables.len();
         let (values, shapes) = ((0..count).map(|_| Value::Null).collect(), vec![None; count]);
-        Call { frame, function, values, shapes, results, writing_loops: 0, fetched: None }
+        Call { frame, function, values, shapes, results, writing_loops: 0, fetched: None, system_columns: &[] }
     }
 
     fn run(mut self) -> Result<ResultSet> {
@@ -104,10 +109,16 @@ pub(super) fn inline(frame: &Frame<'_>, code: &str, checks_syntax: bool) -> Resu
 
 /// Runs a trigger function. Returns its row, or `None` for NULL.
 pub(super) fn trigger(frame: &Frame<'_>, known: &Function, event: TriggerCall<'_>) -> Result<Option<Vec<Value>>> {
-    let TriggerCall { trigger, when, level, op, table, schema, new, old } = event;
+    let TriggerCall { trigger, when, level, op, table, schema, mut new, old, system_columns } = event;
+    // Generated columns are not computed yet, whatever an earlier trigger has assigned to them.
+    if let ("BEFORE", "UPDATE", Some(row)) = (when, op, &mut new) {
+        let generated = row.iter_mut().zip(&table.columns).filter(|(_, column)| column.generated != 0);
+        generated.for_each(|(value, _)| *value = Value::Null);
+    }
     let function = Compiled::of(frame, known, (&[], oid::TRIGGER), None, Some(trigger.oid))?;
     let shape = function.table_shape(frame, table);
     let mut call = Call::new(frame, &function, Results::of_trigger(Rc::clone(&shape)));
+    call.system_columns = &system_columns;
     let [new, old] = [new, old].map(|row| row.map_or(Value::Null, |row| shape.row(row)));
     let arguments = Vec::from_iter(trigger.args.iter().map(|argument| Some(Value::Text(argument.clone()))));
     let values: [Value; crate::parse::plpgsql::TRIGGER_VARIABLES.len()] = [

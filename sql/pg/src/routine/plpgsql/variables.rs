@@ -15,7 +15,7 @@ use super::{
     types::{Shape, Typed, cast, read_literal},
 };
 use crate::{
-    eval::{RowEnvironment, Scalar},
+    eval::{RowEnvironment, Scalar, overwrite},
     extensions::base_type,
     parse::{json_subscripts, parsed::not_yet, plpgsql::error_of},
 };
@@ -91,7 +91,7 @@ impl Call<'_, '_> {
         if declared.class != TypeClass::Scalar || variable.is_not_null {
             return self.store_checked(id, typed);
         }
-        self.values[id] = cast(self.frame, typed, declared.oid, declared.modifier)?;
+        overwrite(&mut self.values[id], cast(self.frame, typed, declared.oid, declared.modifier)?);
         Ok(())
     }
 
@@ -147,7 +147,7 @@ impl Call<'_, '_> {
     #[inline(never)]
     fn store_part(&mut self, target: &Target, new: Typed) -> Result<()> {
         let (id, (of, type_mod)) = (target.variable, self.type_of(target.variable));
-        let is_domain = types::base(of) != of;
+        let (is_domain, element) = self.function.type_structure(of);
         match &target.path[..] {
             [Step::Field(name)] if !is_domain && self.function.program.variables[id].data_type.is_row() => {
                 let (shape, at) = self.field(id, name).map(|(shape, at)| (Rc::clone(shape), at))?;
@@ -164,10 +164,10 @@ impl Call<'_, '_> {
             }
             [Step::Subscripts(subscripts)]
                 if !is_domain
-                    && types::element(of) != 0
+                    && element != 0
                     && let [Subscript { upper: Some(index), is_slice: false, .. }] = &subscripts[..] =>
             {
-                let (index, value) = (self.subscript(index)?, cast(self.frame, new, types::element(of), type_mod)?);
+                let (index, value) = (self.subscript(index)?, cast(self.frame, new, element, type_mod)?);
                 self.store_element(id, index, value)
             }
             path => {
@@ -222,7 +222,7 @@ impl Call<'_, '_> {
             && declared.class == TypeClass::Scalar
             && let Some(value) = self.integer_of(&bound, declared.oid)
         {
-            self.values[id] = value;
+            overwrite(&mut self.values[id], value);
             return Ok(());
         }
         if let Some((extended, element)) = &bound.append
@@ -299,6 +299,9 @@ impl Call<'_, '_> {
                 values[at] = self.replaced(field, None, rest, new)?;
                 shape.row(values)
             }
+            Step::Subscripts(_) if base_type::below(of).is_some() => {
+                return Err(not_yet(&format!("a subscript of type {}", types::name(of))));
+            }
             Step::Subscripts(subscripts) if base == oid::JSONB && rest.is_empty() => {
                 self.replaced_in_json(value, subscripts, new)?
             }
@@ -313,10 +316,7 @@ impl Call<'_, '_> {
         let element = types::row(old.oid).map_or(0, |row| row.elem);
         if element == 0 {
             let name = types::name(old.oid);
-            return Err(match base_type::below(old.oid) {
-                Some(_) => not_yet(&format!("a subscript of type {name}")),
-                None => mismatch(format!("cannot subscript type {name} because it does not support subscripting")),
-            });
+            return Err(mismatch(format!("cannot subscript type {name} because it does not support subscripting")));
         }
         let constant = |value: Value, of: u32| Expr::new(ExprKind::Const(value), of);
         let bound = |bound: &Option<Sql>| -> Result<Option<Expr>> {
@@ -388,7 +388,7 @@ impl Call<'_, '_> {
         }
         match &mut self.values[id] {
             Value::Record(row) if self.shapes[id].as_ref() == Some(shape) => {
-                row.values.iter_mut().zip(values).for_each(|(field, value)| *field = value);
+                row.values.iter_mut().zip(values).for_each(|(field, value)| overwrite(field, value));
             }
             other => {
                 *other = shape.row(values.into_iter().collect());
