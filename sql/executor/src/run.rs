@@ -70,6 +70,11 @@ impl Executor {
         self.plan.output.iter().map(|column| &self.state.registers[column.index()])
     }
 
+    /// Returns whether [`Executor::finish`] has anything to do.
+    pub fn needs_finish(&self) -> bool {
+        !self.plan.ctes.is_empty() || self.state.writes.queue.is_some()
+    }
+
     /// Ends the statement: runs data-modifying WITH queries to completion, then constraint checks and AFTER triggers
     /// (PostgreSQL's `ExecutorFinish`).
     pub fn finish(&mut self, backend: &dyn Backend, runtime: &Runtime<'_>) -> SqlResult<()> {

@@ -93,6 +93,15 @@ pub(crate) trait Functions {
 pub(crate) trait ValueStream: Send {
     /// Computes up to `most` further values. Returning fewer means that the function has finished.
     fn next(&mut self, most: usize, runtime: &Runtime<'_>) -> Result<Vec<Value>>;
+    /// Returns whether the function has already run to its end, so that `next` only hands out stored values.
+    fn is_complete(&self) -> bool {
+        false
+    }
+}
+
+/// Returns the name of a setting as PostgreSQL spells it, such as `TimeZone` for `timezone`.
+pub(crate) fn setting_spelling(name: &str) -> &str {
+    VALUE_SETTINGS.into_iter().find(|known| known.eq_ignore_ascii_case(name)).unwrap_or(name)
 }
 
 fn no_functions() -> Error {
@@ -461,8 +470,7 @@ impl rupg_analyze::Env for Runtime<'_> {
             let message = format!("SET {name} of a function is not supported yet");
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        let spelling = VALUE_SETTINGS.into_iter().find(|known| known.eq_ignore_ascii_case(&name));
-        Ok((spelling.map_or(name, str::to_owned), value))
+        Ok((setting_spelling(&name).to_owned(), value))
     }
     fn push_function_settings(&self, config: &[String]) -> Result<()> {
         let said = config.iter().find_map(|setting| setting.strip_prefix(SEARCH_PATH)?.strip_prefix('='));

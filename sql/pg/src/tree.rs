@@ -14,7 +14,11 @@ pub use rupg_analyze::{
 };
 
 use crate::{
-    compat::wait_policy, extensions, functions::overrides, oids::object_of, parse::walk::visit,
+    compat::wait_policy,
+    extensions,
+    functions::overrides,
+    oids::{is_system, object_of},
+    parse::walk::visit,
     query::statement::Statement,
 };
 pub use crate::{compat::wait_policy::WaitPolicy, parse::walk::clauses as write_clauses};
@@ -119,6 +123,25 @@ impl Statement {
     /// thread-local registry, which parsing or formatting a value may have overwritten.
     pub fn recall_functions(&self) {
         crate::catalog::types::use_names(&self.names);
+    }
+
+    /// Returns whether the statement's rows depend only on its parameters and its snapshot, and computing them has no
+    /// effect. It then makes no difference when they are computed.
+    pub fn is_function_of_snapshot(&self) -> bool {
+        let mut is_pure = !self.is_mutable()
+            && !self.calls_users()
+            && !self.locks_rows()
+            && !self.relations().into_iter().any(is_system);
+        let mut reads_session = |expr: &Expr, _| {
+            matches!(expr.kind, ExprKind::SqlValue(_) | ExprKind::CoerceViaIo(..) | ExprKind::CoerceToDomain(..))
+                .then_some(())
+        };
+        visit(self.query(), &mut |query| {
+            is_pure = is_pure
+                && query.write.is_none()
+                && query.exprs().into_iter().all(|expr| expr.find(0, &mut reads_session).is_none());
+        });
+        is_pure
     }
 }
 

@@ -108,7 +108,7 @@ impl Execution<'_> {
 
     #[inline]
     pub fn set(&mut self, column: ColumnId, value: Value) {
-        self.state.registers[column.index()] = value;
+        eval::overwrite(&mut self.state.registers[column.index()], value);
     }
 
     /// Returns the current values of the registers (value slots) `columns`.

@@ -67,6 +67,18 @@ pub fn as_column(expr: &Expr) -> Option<ColumnId> {
     }
 }
 
+/// Assigns `value` to `slot`. A plain assignment would call the destructor of [`Value`], which is not inlined, even for
+/// an old value that owns no memory.
+#[inline]
+pub fn overwrite(slot: &mut Value, value: Value) {
+    match slot {
+        Value::Null | Value::Bool(_) | Value::Int2(_) | Value::Int4(_) | Value::Int8(_) | Value::Float8(_) => {
+            std::mem::forget(std::mem::replace(slot, value));
+        }
+        _ => *slot = value,
+    }
+}
+
 /// Builds the expression that reads the result of a planned subquery.
 pub fn subplan(id: SubplanId, type_oid: u32, typmod: i32) -> Expr {
     Expr { typmod, ..Expr::new(ExprKind::SubColumn(id.index()), type_oid) }

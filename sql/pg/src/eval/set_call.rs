@@ -81,17 +81,14 @@ impl SetCall {
                 }
             }
         };
-        Ok(SetRows {
-            must_be_stored: self.is_in_from && matches!(source, Source::Stream { .. }),
-            source,
-            width: self.width,
-        })
+        let is_running = matches!(&source, Source::Stream { stream: Some(stream), .. } if !stream.is_complete());
+        Ok(SetRows { must_be_stored: self.is_in_from && is_running, source, width: self.width })
     }
 }
 
 /// An iterator over the rows that a set-returning call has yet to return.
 pub struct SetRows {
-    /// The rows come from a user-defined function in FROM. The caller must read and store all of them before using any.
+    /// The rows come from a running function in FROM. The caller must read and store all of them before using any.
     pub must_be_stored: bool,
     source: Source,
     width: Option<usize>,

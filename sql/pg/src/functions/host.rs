@@ -110,8 +110,8 @@ pub trait StatementHost {
     /// and with 55000 if it cannot move that way.
     fn fetch_cursor(&self, name: &str, motion: CursorMotion, keep_rows: bool) -> Result<RowBatch>;
     /// Replaces `rows` with up to `most` of a cursor's next rows, fewer if they are large, and none at its end. After
-    /// an error, `rows` has those before the failing one.
-    fn read_cursor(&self, name: &str, most: u64, rows: &mut RowBatch) -> Result<()>;
+    /// an error, `rows` has those before the failing one. Returns `false` if it is certain that no more rows follow.
+    fn read_cursor(&self, name: &str, most: u64, rows: &mut RowBatch) -> Result<bool>;
     /// Closes a cursor. Fails with 34000 if it does not exist.
     fn close_cursor(&self, name: &str) -> Result<()>;
     /// Pins or unpins a cursor. The cursor of a running PL/pgSQL FOR loop is pinned, so that it survives a COMMIT
@@ -180,6 +180,12 @@ pub(crate) fn listening_channels(_: &[Value], host: &dyn Host) -> Result<Vec<Val
 /// end the transaction.
 pub fn invalid_termination() -> Error {
     Error::new(SqlState::INVALID_TRANSACTION_TERMINATION, "invalid transaction termination")
+}
+
+/// Returns whether an error with this SQLSTATE is caused by the row that a query was computing. Lost connections,
+/// conflicts, a lack of resources, cancellations and internal errors are not.
+pub fn is_about_row(state: &str) -> bool {
+    !["08", "40", "53", "55P03", "57", "58", "XX"].iter().any(|class| state.starts_with(class))
 }
 
 /// The host for expressions that are evaluated without a session. Requests that need a session fail with 0A000.

@@ -4,7 +4,7 @@
 //! as they were when it was opened. It ends with its transaction, unless it is declared WITH HOLD: then COMMIT stores
 //! its remaining rows.
 
-use std::sync::Arc;
+use std::{cell::Cell, sync::Arc};
 
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
@@ -82,12 +82,22 @@ impl Session {
     }
 
     /// Opens a cursor for PL/pgSQL's OPEN. `scroll` is an explicit SCROLL or NO SCROLL. Fails with 42P03 if the name is
-    /// taken.
-    pub(super) fn open_cursor(&mut self, name: String, running: RunningQuery, scroll: Option<bool>) -> SqlResult<()> {
+    /// taken. `cached_plan` keeps the portal's plan for the next cursor over the same query.
+    pub(super) fn open_cursor(
+        &mut self,
+        name: String,
+        running: RunningQuery,
+        scroll: Option<bool>,
+        cached_plan: &Cell<Option<Arc<StatementPlan>>>,
+    ) -> SqlResult<()> {
         self.check_new_cursor(&name)?;
         running.fix_snapshot(self)?;
         let query = Arc::clone(&running.query);
-        let plan = Arc::new(StatementPlan::query(QueryStatement::of_cursor(Arc::clone(&query)), query.catalog())?);
+        let plan = match cached_plan.take().filter(|plan| plan.queries().iter().all(|own| Arc::ptr_eq(own, &query))) {
+            Some(plan) => plan,
+            None => Arc::new(StatementPlan::query(QueryStatement::of_cursor(Arc::clone(&query)), query.catalog())?),
+        };
+        cached_plan.set(Some(Arc::clone(&plan)));
         let named = Some(self.named_now(query.text(), true));
         let prepared = Arc::new(PreparedStatement { named, ..PreparedStatement::new(query.text().to_string(), plan) });
         let mut source =
@@ -236,6 +246,9 @@ impl Session {
             if !keeps_rows {
                 return session.move_over(source, motion).map(|count| pg::host::RowBatch { values: Vec::new(), count });
             }
+            if matches!(motion, CursorMotion::By(1)) {
+                session.read_ahead(source)?;
+            }
             let (mut left, mut buffer) = (session.seek(source, motion)?, RowBuffer::default());
             while left != 0 {
                 session.read_rows(source, &mut left, &mut buffer)?;
@@ -245,14 +258,18 @@ impl Session {
     }
 
     /// Reads the next batch of a PL/pgSQL FOR loop into `rows`: up to `most` rows, also those before an error.
-    pub(super) fn read_cursor(&mut self, name: &str, most: u64, rows: &mut pg::host::RowBatch) -> SqlResult<()> {
+    /// Returns `false` if the cursor has passed its last row.
+    pub(super) fn read_cursor(&mut self, name: &str, most: u64, rows: &mut pg::host::RowBatch) -> SqlResult<bool> {
         self.with_portal(name, |session, portal| {
             let source =
                 portal.query_rows().ok_or_else(|| SqlError::internal("a loop over a portal without a query"))?;
+            if most == 1 {
+                session.read_ahead(source)?;
+            }
             let mut buffer = RowBuffer::reusing(std::mem::take(&mut rows.values));
             let result = session.read_rows(source, &mut most.cast_signed(), &mut buffer);
             (rows.values, rows.count) = (buffer.values, buffer.count as u64);
-            result
+            result.map(|()| source.rows.position() <= source.rows.count())
         })
     }
 

@@ -16,7 +16,7 @@
 //! | --- | --- |
 //! | `transaction` | BEGIN to COMMIT, schema changes included |
 //! | `query`, `host` | one statement in the executor, at any depth |
-//! | `query_portal`, `output`, `cursor`, `scroll` | delivering a query's rows to the client |
+//! | `query_portal`, `output`, `cursor`, `scroll`, `read_ahead` | delivering a query's rows to the client |
 //! | `connect`, `local` | new sessions |
 //! | `current_of` | WHERE CURRENT OF |
 //! | `execute_arguments` | the arguments of EXECUTE |
@@ -73,6 +73,7 @@ mod output;
 mod portal;
 mod query;
 mod query_portal;
+mod read_ahead;
 mod regions;
 mod revalidate;
 mod run;

@@ -1,7 +1,7 @@
 //! The statements of functions (PostgreSQL's SPI): queries, cursors, schema changes, subtransactions, and COMMIT in a
 //! procedure.
 
-use std::sync::Arc;
+use std::{cell::Cell, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, analyzer_catalog,
@@ -23,7 +23,7 @@ use super::{
     nested_reads::{note_observation, only_reads},
     query::{QueryOptions, RunningQuery},
 };
-use crate::thread;
+use crate::{plan::StatementPlan, thread};
 
 /// Returns the savepoint name for a PL/pgSQL block with EXCEPTION. It contains a NUL, so no SQL statement can name it.
 fn block_name(position: usize) -> String {
@@ -34,6 +34,8 @@ fn block_name(position: usize) -> String {
 struct NestedPlans {
     query: Arc<CachedQuery>,
     valid_for: ValidCatalog,
+    /// The plan of the portal that was last opened for the statement.
+    portal_plan: Cell<Option<Arc<StatementPlan>>>,
 }
 
 /// The values of a set-returning function, and the position of the next one to read.
@@ -66,7 +68,8 @@ impl SessionHost<'_> {
         if nested.plans.get().is_none() {
             let query = CachedQuery::new(nested.statement.clone(), self.shown_text(), &self.function_catalog())
                 .map_err(outside)?;
-            nested.plans.get_or_init(|| Box::new(NestedPlans { query, valid_for: ValidCatalog::default() }));
+            let plans = NestedPlans { query, valid_for: ValidCatalog::default(), portal_plan: Cell::default() };
+            nested.plans.get_or_init(|| Box::new(plans));
         }
         nested
             .plans
@@ -96,6 +99,11 @@ impl SessionHost<'_> {
         result
     }
 
+    /// Takes a cursor's next row if that is stored. No query runs for it, so it changes nothing else in the session.
+    fn next_stored_row(&self, name: &str, row: &mut Vec<Value>) -> pg::Result<bool> {
+        self.session.borrow_mut().next_stored_row(name, row).map_err(outside)
+    }
+
     /// Runs `work`, which moves the cursor `name`, on behalf of a function.
     fn cursor_request<T>(&self, name: &str, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
         let query = self.session.borrow().cursor_query(name).map_err(outside)?;
@@ -122,7 +130,7 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn is_valid(&self, statement: &NestedStatement, accepts_older: bool) -> pg::Result<bool> {
-        let (NestedPlans { query, valid_for }, now) = (self.nested_plans(statement)?, self.function_catalog());
+        let (NestedPlans { query, valid_for, .. }, now) = (self.nested_plans(statement)?, self.function_catalog());
         // A statement also depends on the tables whose row types it uses.
         let has_same_columns = |id: u32| {
             query.catalog().by_id(id).map(|table| &table.columns) == now.by_id(id).map(|table| &table.columns)
@@ -266,21 +274,21 @@ impl StatementHost for SessionHost<'_> {
         scope: &CallScope,
         scroll: Option<bool>,
     ) -> pg::Result<()> {
-        let query = self.cached_query(statement)?;
+        let NestedPlans { query, portal_plan, .. } = self.nested_plans(statement)?;
         self.query_request(query, |session| {
             let options = self.nested_options(session, statement, scope)?;
             let running = session.start_query(query.for_cursor(), parameters.to_vec(), options)?;
-            session.open_cursor(name.to_owned(), running, scroll)
+            session.open_cursor(name.to_owned(), running, scroll, portal_plan)
         })
     }
 
     fn open_loop(&self, statement: &NestedStatement, parameters: &[Value], scope: &CallScope) -> pg::Result<String> {
-        let query = self.cached_query(statement)?;
+        let NestedPlans { query, portal_plan, .. } = self.nested_plans(statement)?;
         self.query_request(query, |session| {
             let options = self.nested_options(session, statement, scope)?;
             let (running, name) =
                 (session.start_query(query, parameters.to_vec(), options)?, session.new_cursor_name());
-            session.open_cursor(name.clone(), running, Some(false))?;
+            session.open_cursor(name.clone(), running, Some(false), portal_plan)?;
             session.pin_cursor(&name, true);
             Ok(name)
         })
@@ -291,10 +299,18 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn fetch_cursor(&self, name: &str, motion: CursorMotion, keep_rows: bool) -> pg::Result<RowBatch> {
+        let mut values = Vec::new();
+        if keep_rows && matches!(motion, CursorMotion::By(1)) && self.next_stored_row(name, &mut values)? {
+            return Ok(RowBatch { values, count: 1 });
+        }
         self.cursor_request(name, |session| session.fetch_cursor(name, motion, keep_rows))
     }
 
-    fn read_cursor(&self, name: &str, most: u64, rows: &mut RowBatch) -> pg::Result<()> {
+    fn read_cursor(&self, name: &str, most: u64, rows: &mut RowBatch) -> pg::Result<bool> {
+        if most == 1 && self.next_stored_row(name, &mut rows.values)? {
+            rows.count = 1;
+            return Ok(true);
+        }
         self.cursor_request(name, |session| session.read_cursor(name, most, rows))
     }
 

@@ -67,6 +67,10 @@ pub(super) struct RunningQuery {
     /// The number of rows returned so far.
     row_count: u64,
     is_exhausted: bool,
+    /// The error of a row that was computed before anybody asked for it. The next fetch fails with it.
+    pub deferred_error: Option<Box<SqlError>>,
+    /// Whether the query's rows may be computed before they are asked for, once that has been determined.
+    pub may_read_ahead: Option<bool>,
 }
 
 /// Makes a plan for a query when the plan cache has no suitable one.
@@ -265,6 +269,8 @@ impl Session {
             may_commit,
             row_count: 0,
             is_exhausted: false,
+            deferred_error: None,
+            may_read_ahead: None,
         })
     }
 
@@ -303,6 +309,9 @@ impl Session {
         running: &mut RunningQuery,
         mut sink: impl FnMut(&Executor, &Runtime<'_>) -> SqlResult<bool>,
     ) -> SqlResult<bool> {
+        if let Some(error) = running.deferred_error.take() {
+            return Err(*error);
+        }
         let mut count = 0;
         running.is_exhausted = running.is_exhausted
             || self.with_executor(running, |executor, host, runtime| {
@@ -326,7 +335,9 @@ impl Session {
         }
         if running.query.writes {
             tracing::trace!(write_path = "executor");
-            self.with_executor(running, |executor, host, runtime| executor.finish(host, runtime))?;
+            if running.executor.needs_finish() {
+                self.with_executor(running, |executor, host, runtime| executor.finish(host, runtime))?;
+            }
         }
         if let Some(filling) = running.filling.take() {
             thread::block_on(Box::pin(self.commit_filling(Some(filling))))??;

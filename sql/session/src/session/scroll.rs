@@ -86,12 +86,20 @@ impl CursorRows {
             self.forgotten += 1;
             return Ok(());
         }
-        if self.scroll.is_none() && self.newer_bytes > BACKWARD_BYTES {
+        self.discard_passed();
+        self.store(row)
+    }
+
+    /// Frees the stored rows to which the cursor need not go back. It must have reached the last of them.
+    pub fn discard_passed(&mut self) {
+        if !self.is_scrollable() {
+            (self.forgotten, self.newer_bytes) = (self.count(), 0);
+            self.newer.clear();
+        } else if self.scroll.is_none() && self.newer_bytes > BACKWARD_BYTES {
             (self.forgotten, self.newer_bytes) = (self.forgotten + self.older.len() as u64, 0);
             self.older.clear();
             std::mem::swap(&mut self.older, &mut self.newer);
         }
-        self.store(row)
     }
 
     /// Moves the cursor to `position`. Fails with 55000 for a backward move of a NO SCROLL cursor, or to a row that is

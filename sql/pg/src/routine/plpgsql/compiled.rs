@@ -2,7 +2,7 @@
 //! collation and for each trigger. It is parsed again only if its definition or a type that it declares has changed.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::{BTreeMap, VecDeque},
     rc::Rc,
 };
@@ -80,6 +80,8 @@ pub(super) struct Compiled {
     checked: RefCell<VecDeque<u64>>,
     /// The row type of a trigger's table.
     table: RefCell<Option<Rc<Shape>>>,
+    /// The last argument of [`Compiled::type_structure`], with its result.
+    last_structure: Cell<(u32, (bool, u32))>,
 }
 
 /// Returns the value of one of PL/pgSQL's boolean settings.
@@ -163,6 +165,7 @@ impl Compiled {
             declared,
             checked: RefCell::new([frame.generation()].into()),
             table: RefCell::default(),
+            last_structure: Cell::default(),
             program,
         })
     }
@@ -233,6 +236,15 @@ impl Compiled {
             0 => self.form.collation.unwrap_or(0),
             declared => declared,
         }
+    }
+
+    /// Returns whether a type is a domain, and the oid of its elements if it is an array, or else 0. Neither can change
+    /// while the type exists.
+    pub(super) fn type_structure(&self, of: u32) -> (bool, u32) {
+        if self.last_structure.get().0 != of {
+            self.last_structure.set((of, (types::base(of) != of, types::element(of))));
+        }
+        self.last_structure.get().1
     }
 
     /// Returns the row type of a trigger's table.

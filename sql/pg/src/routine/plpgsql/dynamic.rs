@@ -36,7 +36,7 @@ use crate::{
         frame::{Frame, command_name},
         stack::StackGuard,
     },
-    runtime::may_contain_time,
+    runtime::{may_contain_time, setting_spelling},
 };
 
 /// The most statements of EXECUTE that are kept for one version of the catalog.
@@ -169,7 +169,8 @@ fn utility(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[Typed], may_co
             let text = match show.name.as_deref().unwrap_or_default() {
                 "all" => "SELECT name, setting, short_desc AS description FROM pg_catalog.pg_settings".to_owned(),
                 name => {
-                    format!("SELECT pg_catalog.current_setting('{}') AS {}", name.replace('\'', "''"), quoted(name))
+                    let column = quoted(setting_spelling(name));
+                    format!("SELECT pg_catalog.current_setting('{}') AS {column}", name.replace('\'', "''"))
                 }
             };
             query(frame, &parse_one(&text)?, &[])

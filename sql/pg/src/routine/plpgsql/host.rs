@@ -12,6 +12,7 @@ use super::{
     variables::Row,
 };
 use crate::{
+    eval::overwrite,
     functions::host::invalid_termination,
     parse::plpgsql::{condition_states, error_of, extra_check, report_of},
 };
@@ -72,7 +73,7 @@ impl Host for Call<'_, '_> {
     }
     #[inline]
     fn set(&mut self, variable: VariableId, constant: Constant) {
-        self.values[variable] = Self::constant(constant).value;
+        overwrite(&mut self.values[variable], Self::constant(constant).value);
     }
     fn assign(&mut self, target: &Target, value: Typed) -> Result<()> {
         self.store_target(target, value)

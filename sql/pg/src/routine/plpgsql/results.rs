@@ -22,8 +22,9 @@ use crate::{
     runtime::ValueStream,
 };
 
-/// The bytes of a set that are kept as values. The rest goes to a store that can spill to disk.
-const MAX_KEPT_BYTES: usize = 1 << 20;
+/// The bytes of a set that are kept as values. The rest goes to a store that can spill to disk. It is PostgreSQL's
+/// default `work_mem`.
+const MAX_KEPT_BYTES: usize = 4 << 20;
 
 /// The values that a call has returned.
 #[derive(Default)]
@@ -40,6 +41,7 @@ impl ResultSet {
         ResultSet { rest: frame.session().ok().map(|session| session.new_store()), ..ResultSet::default() }
     }
 
+    #[inline]
     fn push(&mut self, value: Value) -> Result<()> {
         match &mut self.rest {
             Some(rest) if self.bytes > MAX_KEPT_BYTES => return rest.push(&value),
@@ -67,7 +69,14 @@ impl ResultSet {
 
 impl ValueStream for ResultSet {
     fn next(&mut self, most: usize, _: &Runtime<'_>) -> Result<Vec<Value>> {
+        if self.kept.len() >= most {
+            return Ok(self.kept.drain(..most).collect());
+        }
         std::iter::from_fn(|| self.pop().transpose()).take(most).collect()
+    }
+
+    fn is_complete(&self) -> bool {
+        true
     }
 }
 
@@ -166,7 +175,18 @@ impl Call<'_, '_> {
     }
 
     /// Adds the value of RETURN or RETURN NEXT to the result, or without one the output parameters.
+    #[inline]
     pub(super) fn add_result(&mut self, typed: Option<Typed>) -> Result<()> {
+        match typed {
+            Some(typed) if !self.results.is_row && typed.oid == self.function.gives && typed.oid != oid::VOID => {
+                self.results.values.push(typed.value)
+            }
+            typed => self.add_converted(typed),
+        }
+    }
+
+    #[inline(never)]
+    fn add_converted(&mut self, typed: Option<Typed>) -> Result<()> {
         let value = match (self.converted(typed.unwrap_or_else(|| self.outputs()))?, &self.results.expected) {
             (Value::Record(row), _) if self.results.is_bare => {
                 let Record { mut values, .. } = *row;

@@ -15,7 +15,10 @@ use super::{
     types::{Shape, Typed},
 };
 use crate::{
-    CursorMotion, Rows, catalog::types::shown_with, functions::host::RowBatch, parse::parsed::quoted,
+    CursorMotion, Rows,
+    catalog::types::shown_with,
+    functions::host::{RowBatch, is_about_row},
+    parse::parsed::quoted,
     routine::frame::Frame,
 };
 
@@ -23,8 +26,9 @@ use crate::{
 const FIRST_BATCH: u64 = 10;
 /// PostgreSQL's size of the later batches.
 const VISIBLE_BATCH: u64 = 50;
-/// The size of the later batches of a query that has no visible effects.
-const LARGE_BATCH: u64 = 512;
+/// The sizes of the first and of the later batches of a query that has no visible effects. Each ends where one of
+/// PostgreSQL's does.
+const LARGE_BATCHES: [u64; 2] = [FIRST_BATCH + VISIBLE_BATCH, 10 * VISIBLE_BATCH];
 
 /// The remaining rows of a FOR loop.
 pub(super) struct LoopRows {
@@ -32,8 +36,12 @@ pub(super) struct LoopRows {
     batch: RowBatch,
     /// The number of rows of `batch` that the loop has taken.
     taken: usize,
+    /// The number of rows before `batch`.
+    passed: u64,
     /// The pinned cursor that has the rows behind `batch`.
     cursor: Option<String>,
+    /// Whether the cursor may have such rows.
+    has_more: bool,
     /// The sizes of the next batch and of all later ones.
     sizes: [u64; 2],
     /// Whether PostgreSQL would read the rows one by one.
@@ -50,7 +58,9 @@ impl LoopRows {
             shape,
             batch: RowBatch { count: rows.len() as u64, values: rows.into_iter().flatten().collect() },
             taken: 0,
+            passed: 0,
             cursor,
+            has_more: true,
             sizes: [1, 1],
             reads_singly: true,
             error: None,
@@ -60,21 +70,31 @@ impl LoopRows {
     }
 
     /// Reads the next batch. If that goes further than PostgreSQL would, the error of a row waits until the loop gets
-    /// to that row.
+    /// to the batch in which PostgreSQL reads that row.
     #[inline(never)]
     fn refill(&mut self, frame: &Frame<'_>) -> Result<()> {
-        if let (Some(cursor), None) = (&self.cursor, &self.error) {
+        if let (Some(cursor), true) = (&self.cursor, self.has_more) {
             let is_ahead = self.reads_singly || self.sizes[0] > VISIBLE_BATCH;
-            (self.batch.count, self.taken) = (0, 0);
+            (self.passed, self.batch.count, self.taken) = (self.passed + self.batch.count, 0, 0);
             match frame.session()?.read_cursor(cursor, self.sizes[0], &mut self.batch) {
-                Err(error) if is_ahead && matches!(error.state().class(), "21" | "22") => self.error = Some(error),
-                other => other?,
+                Err(error) if is_ahead && is_about_row(error.state().as_str()) => {
+                    if !self.reads_singly {
+                        self.batch.count = whole_batches(self.passed + self.batch.count).saturating_sub(self.passed);
+                    }
+                    (self.error, self.has_more) = (Some(error), false);
+                }
+                other => self.has_more = other?,
             }
             self.sizes[0] = self.sizes[1];
             frame.refresh()?;
         }
         self.error.take_if(|_| self.taken as u64 == self.batch.count).map_or(Ok(()), Err)
     }
+}
+
+/// Returns how many of a loop's first `rows` rows lie in batches that PostgreSQL would have read completely.
+fn whole_batches(rows: u64) -> u64 {
+    rows.checked_sub(FIRST_BATCH).map_or(0, |later| rows - later % VISIBLE_BATCH)
 }
 
 /// Returns a query that yields the given rows.
@@ -109,7 +129,7 @@ impl Call<'_, '_> {
             let sizes = match query.has_effects {
                 true if reads_singly => [1, 1],
                 true => [FIRST_BATCH, VISIBLE_BATCH],
-                false => [FIRST_BATCH, LARGE_BATCH],
+                false => LARGE_BATCHES,
             };
             LoopRows { sizes, reads_singly, ..LoopRows::new(shape, Rows::new(), Some(name)) }
         } else {
