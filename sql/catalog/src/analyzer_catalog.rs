@@ -142,6 +142,30 @@ pub fn about(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatal
     group(vec![id], snapshot).map(|group| Arc::clone(&group.kept.names))
 }
 
+/// Like [`about`] for a view, but also with the rules and triggers of the view and of the relations that it reads.
+pub fn with_rules(view: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
+    let mut wanted = RequestedObjects { writes: true, constraints: false, ..RequestedObjects::defining("", snapshot) };
+    wanted.by_id(view);
+    wanted.follow();
+    wanted.names()
+}
+
+impl CatalogSnapshot {
+    /// Returns a rule's `ev_enabled`: `O` (origin), `R` (replica), `A` (always) or `D` (disabled).
+    pub fn rule_state(&self, rule: &Object) -> &str {
+        let table = rule.rule_of.and_then(|id| self.by_id(id));
+        table
+            .and_then(|table| table.annotation(crate::descriptor::annotation::AnnotationKind::RuleState, rule.id))
+            .unwrap_or("O")
+    }
+
+    /// Returns whether a rule applies under the session's `session_replication_role`.
+    fn rule_fires(&self, rule: &Object) -> bool {
+        let is_replica = self.searched().actor.replica;
+        matches!((self.rule_state(rule), is_replica), ("A", _) | ("O", false) | ("R", true))
+    }
+}
+
 /// A batch of objects or tables that share one catalog for the SQL analyser. Of a table, that catalog holds only the
 /// columns.
 pub struct Group {
@@ -179,7 +203,8 @@ pub fn groups(ids: impl Iterator<Item = u32>, snapshot: &CatalogSnapshot) -> Sql
     Vec::from_iter(ids).chunk_by(|a, b| place(*a) == place(*b)).map(make).collect()
 }
 
-fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
+/// Returns one analyser catalog for all the objects or tables with these ids.
+pub(crate) fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
     let mut wanted = RequestedObjects { runs: false, ..RequestedObjects::new("", snapshot) };
     for id in &ids {
         wanted.by_id(*id);
@@ -247,6 +272,16 @@ pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<An
     wanted.names()
 }
 
+/// Returns the analyser's catalog for a [`pg::OperatorClassStatement`], which has all operator classes and families.
+pub fn for_operator_classes(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
+    let mut wanted = RequestedObjects::defining(sql, snapshot);
+    let all =
+        [ObjectKind::OperatorFamily, ObjectKind::OperatorClass].into_iter().flat_map(|kind| snapshot.of_kind(kind));
+    all.for_each(|object| wanted.object(object));
+    wanted.follow();
+    wanted.names()
+}
+
 /// Returns the analyser catalog for a DDL statement that changes existing objects. It contains the objects that the
 /// statement names, and all objects that depend on them.
 pub fn for_change(statement: &pg::ParsedStatement, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
@@ -254,6 +289,7 @@ pub fn for_change(statement: &pg::ParsedStatement, snapshot: &CatalogSnapshot) -
     let words = words(text);
     let named = snapshot.candidates_in(&words).into_iter().filter_map(|id| snapshot.object(id));
     let named = named.filter(|object| object.kind != ObjectKind::Schema && names_object(text, &words, object));
+    let named = named.filter(|object| snapshot.searched().begins_with_temporary || !needs_schema(&words, object));
     let changed = with_users(named.map(|object| object.id), snapshot);
     changed.iter().for_each(|id| wanted.by_id(*id));
     wanted.unnamed();
@@ -278,6 +314,15 @@ fn names_object(text: &str, words: &BTreeSet<String>, object: &Object) -> bool {
         ObjectKind::Operator => names.any(|name| text.contains(name) || words.contains(name)),
         _ => names.any(|name| has_name(text, words, name)),
     }
+}
+
+/// Returns true for a temporary function or operator if a text with these `words` names no temporary schema. The search
+/// path never finds such an object (PostgreSQL manual, `search_path`).
+fn needs_schema(words: &BTreeSet<String>, object: &Object) -> bool {
+    matches!(object.kind, ObjectKind::Function | ObjectKind::Operator)
+        && object.schema.starts_with(TEMPORARY)
+        && !words.contains("pg_temp")
+        && !words.contains(&object.schema)
 }
 
 /// Returns the ids in `first` and all ids that are transitively reachable from them through `step`.
@@ -332,9 +377,14 @@ impl<'a> RequestedObjects<'a> {
     }
 
     /// Adds the objects that a statement can use without naming them: casts, and text search objects, which a setting
-    /// or a column may name.
+    /// or a column may name. `satisfies_hash_partition` may get the oid of any partitioned table.
     fn unnamed(&mut self) {
-        let snapshot = self.snapshot;
+        let (snapshot, function) = (self.snapshot, pg::SATISFIES_HASH_PARTITION.as_bytes());
+        let has_call =
+            |text: &String| text.as_bytes().windows(function.len()).any(|own| own.eq_ignore_ascii_case(function));
+        if self.runs && self.texts.iter().any(has_call) {
+            snapshot.tables().filter(|table| table.family.partitioned_by.is_some()).for_each(|table| self.one(table));
+        }
         let all = TEXT_SEARCH.into_iter().chain([ObjectKind::Cast]).flat_map(|kind| snapshot.of_kind(kind));
         all.for_each(|object| self.object(object));
     }
@@ -395,8 +445,9 @@ impl<'a> RequestedObjects<'a> {
     }
 
     fn object(&mut self, object: &'a Object) {
-        let is_off = object.kind == ObjectKind::Rule && self.runs && self.snapshot.searched().actor.replica;
-        if is_off || object.kind == ObjectKind::Note || self.objects.insert(object.id, object).is_some() {
+        let is_off = object.kind == ObjectKind::Rule && self.runs && !self.snapshot.rule_fires(object);
+        let is_unknown = object.kind == ObjectKind::Note || !object.kind.has_sql_definition();
+        if is_off || is_unknown || self.objects.insert(object.id, object).is_some() {
             return;
         }
         let is_unread = object.kind == ObjectKind::Function && !self.runs;
@@ -429,7 +480,7 @@ impl<'a> RequestedObjects<'a> {
         // `pg_relation_size` and similar functions take a `regclass` argument without an explicit cast, so a text that
         // calls them may refer to any relation.
         self.speaks |= words.iter().any(|word| word.starts_with("pg_") && word.ends_with("_size"));
-        self.speaks |= words.iter().any(|word| word.starts_with("pg_partition_"));
+        self.speaks |= words.iter().any(|word| word.starts_with("pg_partition_") || word == "pg_filenode_relation");
         self.names_collations |= words.iter().any(|word| spoken_kind(word) == Some(ObjectKind::Collation));
         if words.contains(cluster::FLAREDB) {
             let views = words
@@ -458,11 +509,18 @@ impl<'a> RequestedObjects<'a> {
         {
             snapshot.tables().for_each(|table| self.table(table));
         }
-        // Triggers on different tables may share a name. Collect a trigger only if the text also names its table.
+        // Triggers on different tables may share a name. Collect a trigger only if the text also names its table, or a
+        // partition of that.
         let is_near = |object: &Object| {
-            object.rule_of.and_then(|id| snapshot.by_id(id)).is_none_or(|table| is_named(&table.name))
+            let tables =
+                object.rule_of.filter(|id| snapshot.by_id(*id).is_some()).map(|id| snapshot.with_partitions(id));
+            tables.is_none_or(|tables| tables.iter().any(|table| is_named(&table.name)))
         };
-        let named = |object: &&Object| names_object(text, &words, object) && is_near(object);
+        // With `pg_temp` first on the search path, a definition without a schema may replace a temporary function.
+        let may_replace = self.constraints && snapshot.searched().begins_with_temporary;
+        let named = |object: &&Object| {
+            names_object(text, &words, object) && is_near(object) && (may_replace || !needs_schema(&words, object))
+        };
         for id in snapshot.candidates_in(&words) {
             snapshot.by_id(id).into_iter().filter(|table| is_named(&table.name)).for_each(|table| self.table(table));
             snapshot.object(id).into_iter().filter(named).for_each(|object| self.object(object));
@@ -591,6 +649,10 @@ fn with_relations(mut names: AnalyzerCatalog, snapshot: &CatalogSnapshot) -> Sql
     }
     for view in snapshot.of_kind(ObjectKind::View) {
         names.add_name(oids::view(view.id), &view.schema, &view.name)?;
+    }
+    for toast in snapshot.tables().filter_map(|table| crate::toast::ToastTable::of(table)) {
+        let schema = toast.schema();
+        toast.relations().iter().try_for_each(|(oid, name)| names.add_name(*oid, &schema, name))?;
     }
     Ok(names)
 }
@@ -761,8 +823,10 @@ fn unique_keys(table: &TableDescriptor, visible: &[usize]) -> Vec<UniqueKey> {
             definition: None,
         })
     };
-    let uniques = table.indexes.iter().filter(|index| index.unique && index.public).filter_map(unique);
-    let on_expressions = table.expression_indexes.iter().filter(|index| index.unique).map(|index| UniqueKey {
+    let uniques =
+        table.indexes.iter().filter(|index| index.unique && table.is_valid_index(index.id)).filter_map(unique);
+    let on_expressions = table.expression_indexes.iter().filter(|index| index.unique && table.is_valid_index(index.id));
+    let on_expressions = on_expressions.map(|index| UniqueKey {
         oid: oids::of(index.id),
         name: index.name.clone(),
         columns: Vec::new(),

@@ -56,6 +56,7 @@ mod values;
 pub mod window;
 
 pub use analyze::current_of;
+pub use analyze::operator_classes::OperatorClassStatement;
 pub use analyze::{
     binding, dependencies,
     dependencies::{Address, Dependency, DependencyKind},
@@ -65,7 +66,7 @@ pub use analyze::{
 };
 pub use analyze::{
     casts::REPLACES_CONVERSION,
-    generated_definitions::{STATISTICS_COLUMNS, STATISTICS_DEFINITION, STATISTICS_EXPRESSIONS},
+    generated_definitions::{STATISTICS_COLUMNS, STATISTICS_DEFINITION, STATISTICS_EXPRESSIONS, StatisticsDefinition},
 };
 pub use catalog::{
     aliases, analyzer_catalog,
@@ -89,7 +90,10 @@ pub use deparse::{
     domains, plan_text,
 };
 pub use encoding::Encoding;
+pub use extensions::base_type::members as type_members;
 pub use functions::current_of::NAME as CURRENT_OF;
+pub use functions::partition_classes::SATISFIES_NAME as SATISFIES_HASH_PARTITION;
+pub use functions::statistics;
 pub use functions::{
     call_scope,
     call_scope::CallScope,
@@ -114,7 +118,7 @@ pub use query::{
     statement::{Column, RowCheck, Rows, Statement},
     system,
 };
-pub use routine::{CALL_STACK_BYTES, clear_function_cache, user_function_calls};
+pub use routine::{CALL_STACK_BYTES, clear_function_cache, is_in_user_function, user_function_calls};
 pub use routine::{
     triggers,
     triggers::{DeferrableTrigger, Event, Operation, Timing, Trigger},
@@ -128,7 +132,7 @@ pub use values::{
     builtin::{Builtin, CastContext},
     embedded_oids, io, keys, spatial_terms, terms,
 };
-pub use values::{exclusion, extents};
+pub use values::{exclusion, extents, index_classes};
 
 /// A compile-time check that these types can be shared between threads.
 const _: () = {

@@ -29,8 +29,6 @@ use crate::{
 };
 
 const SEARCH_PATH: &str = "search_path";
-/// Settings that a function's SET clause may not change.
-const FIXED_SETTINGS: [&str; 2] = ["role", "session_authorization"];
 /// The names of the settings that control how values are parsed and formatted, spelled as in `pg_proc.proconfig`.
 /// Without a session they are fixed by the [`SessionSnapshot`], so a function's SET clause cannot change them.
 const VALUE_SETTINGS: [&str; 6] =
@@ -87,6 +85,8 @@ pub(crate) trait Functions {
     ) -> Result<Option<Box<dyn ValueStream>>>;
     /// Runs the SQL query `text` on behalf of a built-in function. Returns the column types and the rows.
     fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)>;
+    /// Runs the function with this name, which is `table_to_xml` or one of its kin.
+    fn map_to_xml(&self, runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Result<Value>;
 }
 
 /// The remaining values of a set-returning call (PostgreSQL's value-per-call mode).
@@ -97,11 +97,6 @@ pub(crate) trait ValueStream: Send {
     fn is_complete(&self) -> bool {
         false
     }
-}
-
-/// Returns the name of a setting as PostgreSQL spells it, such as `TimeZone` for `timezone`.
-pub(crate) fn setting_spelling(name: &str) -> &str {
-    VALUE_SETTINGS.into_iter().find(|known| known.eq_ignore_ascii_case(name)).unwrap_or(name)
 }
 
 fn no_functions() -> Error {
@@ -257,7 +252,26 @@ impl<'a> Runtime<'a> {
     pub fn output(&self, oid: u32, value: &Value) -> Result<String> {
         let (mut text, (oid, value)) = (Vec::new(), lsn_output::printable(oid, value));
         rupg_func::output(oid, &value, self, &mut text)?;
-        String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))
+        let text = String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))?;
+        match &*value {
+            Value::Oid(operator) if oid == rupg_types::oid::REGOPERATOR => self.with_operand_types(*operator, text),
+            _ => Ok(text),
+        }
+    }
+
+    /// Corrects the text of a `regoperator`, in which the rupg library does not name user-defined types.
+    fn with_operand_types(&self, operator: u32, text: String) -> Result<String> {
+        let found =
+            rupg_pgcatalog::builtin::operator_by_oid(operator).filter(|_| crate::oids::object_of(operator).is_some());
+        let own = self.names().and_then(|names| names.catalog().operator(operator)).map(|row| [row.left, row.right]);
+        let (Some(types), Some((name, _))) = (own.or(found.map(|row| [row.left, row.right])), text.rsplit_once('('))
+        else {
+            return Ok(text);
+        };
+        let shown = |of: u32| {
+            if of == 0 { Ok("NONE".to_owned()) } else { self.output(rupg_types::oid::REGTYPE, &Value::Oid(of)) }
+        };
+        Ok(format!("{name}({},{})", shown(types[0])?, shown(types[1])?))
     }
 
     /// Returns a copy of the session snapshot [`Runtime::facts`] with the current values of the settings that a
@@ -345,6 +359,10 @@ impl rupg_func::Session for Runtime<'_> {
                 let temporary = schemas.iter().take_while(|schema| schema.starts_with("pg_temp_")).count();
                 schemas.insert(temporary, "pg_catalog".to_owned());
             }
+            // A leading temporary schema stands for the implicit search of it. So an explicit one is listed again.
+            if authority.begins_with_temporary() {
+                schemas.splice(0..0, schemas.first().cloned());
+            }
             schemas
         });
         of_session
@@ -358,6 +376,9 @@ impl rupg_func::Session for Runtime<'_> {
         VERSION.to_owned()
     }
     fn setting(&self, name: &str) -> Option<String> {
+        if name == crate::collation::LetterRules::SETTING {
+            return self.names()?.collations.default.ctype.name().map(str::to_owned);
+        }
         let now = self.host.value_settings();
         match name.to_ascii_lowercase().as_str() {
             "timezone" => Some(now.as_ref().map_or(&self.facts.zone, |now| &now.zone).name().to_owned()),
@@ -394,7 +415,8 @@ impl rupg_func::Session for Runtime<'_> {
     fn call_function(&self, function: u32, types: &[u32], gives: u32, arguments: &[Value]) -> Result<Vec<Value>> {
         if overrides::is_own(function) {
             let call = rupg_func::Call { session: self, args: types, ret: gives, variadic: false, want: None };
-            let around = CallEnvironment { env: self, names: self.names(), host: self.host };
+            let map_to_xml = |name: &str| self.functions.ok_or_else(no_functions)?.map_to_xml(self, name, arguments);
+            let around = CallEnvironment { env: self, names: self.names(), host: self.host, map_to_xml: &map_to_xml };
             return thread_types::restoring(|| overrides::call(&call, function, arguments, &around));
         }
         self.functions.ok_or_else(no_functions)?.values(self, function, (types, gives), arguments)
@@ -439,7 +461,8 @@ impl rupg_analyze::Env for Runtime<'_> {
     }
     fn input(&self, oid: u32, text: &str, type_mod: i32) -> Result<Value> {
         self.has_read_time.set(self.has_read_time.get() || may_contain_time(oid));
-        let value = crate::extensions::base_type::forms::input(oid, &pg15::input_text(oid, text)?, type_mod, self)?;
+        let value = crate::extensions::base_type::forms::input(oid, &pg15::input_text(oid, text)?, type_mod, self)
+            .map_err(|error| pg15::with_missing_schema(error, (oid, text), self))?;
         // Check a literal against domain constraints only in a user's statement. A stored definition, which has no
         // `authority`, must stay readable even if a constraint was added to the domain later.
         if self.facts.user.authority.is_some() {
@@ -462,15 +485,10 @@ impl rupg_analyze::Env for Runtime<'_> {
     fn check_function_bodies(&self) -> bool {
         self.facts.check_bodies
     }
-    /// Converts a SET clause of CREATE FUNCTION. Fails with 0A000 for `role` and `session_authorization`.
+    /// Converts a SET clause of CREATE FUNCTION.
     fn function_setting(&self, set: &rupg_sql::nodes::VariableSetStmt) -> Result<(String, Option<String>)> {
         let Assignment { name, value } = Assignment::of(set)?;
-        let name = name.unwrap_or_default();
-        if FIXED_SETTINGS.contains(&name.as_str()) {
-            let message = format!("SET {name} of a function is not supported yet");
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-        }
-        Ok((setting_spelling(&name).to_owned(), value))
+        Ok((settings::spelling(&name.unwrap_or_default()).to_owned(), value))
     }
     fn push_function_settings(&self, config: &[String]) -> Result<()> {
         let said = config.iter().find_map(|setting| setting.strip_prefix(SEARCH_PATH)?.strip_prefix('='));

@@ -115,13 +115,17 @@ impl DependencyCollector<'_> {
             self.rows.add(own, Auto, columns(table, read));
         } else {
             self.over(own, texts().flat_map(|text| table.read_by(text)).chain(included));
+            let has_column =
+                !clauses.included.is_empty() || index.keys.iter().any(|key| table.key_column(key).is_some());
+            self.rows.add(own, Auto, (!has_column).then(|| table.address()));
         }
         texts().for_each(|text| self.named_in(own, TextKind::Expression, text));
         let classes = index.keys.iter().zip(&clauses.keys).filter_map(|(key, clauses)| {
-            self.catalog.class_of_key(index.method(), key.column_type.pg_type.oid(), clauses.class.as_ref())
+            let (of, named) = (key.column_type.pg_type.oid(), clauses.class.as_ref());
+            let found = self.catalog.class_of_stored_key(index.method(), of, named).ok()?;
+            self.catalog.oid_of_class(found.class).filter(|_| found.schema.is_some())
         });
-        let classes = classes.flat_map(|class| self.catalog.addresses(class.id).unwrap_or_default());
-        self.rows.add(own, Normal, classes.filter(|address| address.class == PG_OPCLASS));
+        self.rows.add(own, Normal, classes.map(|oid| Address::new(PG_OPCLASS, oid)));
     }
 
     fn constraints(&mut self) {
@@ -129,15 +133,26 @@ impl DependencyCollector<'_> {
         for check in &table.checks {
             let own = Address::new(PG_CONSTRAINT, oids::of(check.id));
             self.over(own, table.read_by(&check.expr));
+            self.rows.add(own, Normal, columns(table, table.read_by(&check.expr)));
             self.named_in(own, TextKind::Expression, &check.expr);
         }
         for key in &table.foreign_keys {
             let own = Address::new(PG_CONSTRAINT, oids::of(key.id));
             self.over(own, key.columns.iter().copied());
-            for parent in catalog.with_partitions(key.parent) {
+            let count = if catalog.inherited_key(table, key).is_some() { 1 } else { usize::MAX };
+            let constraint_for = |parent: &Table| {
+                parent.partition_constraint(key.id).map(|(id, _)| Address::new(PG_CONSTRAINT, oids::of(id)))
+            };
+            for parent in catalog.with_partitions(key.parent).into_iter().take(count) {
                 let Ok(key) = catalog.key_within(key, parent) else { continue };
-                self.rows.add(own, Normal, columns(parent, key.referenced.iter().copied()));
-                self.rows.add(own, Normal, [Address::relation(oids::index_of_key(parent, &key))]);
+                let dependent = constraint_for(parent).unwrap_or(own);
+                if dependent != own {
+                    self.over(dependent, key.columns.iter().copied());
+                    let above = catalog.partitioned(parent.id).and_then(constraint_for);
+                    self.rows.add(dependent, Internal, [above.unwrap_or(own)]);
+                }
+                self.rows.add(dependent, Normal, columns(parent, key.referenced.iter().copied()));
+                self.rows.add(dependent, Normal, [Address::relation(oids::index_of_key(parent, &key))]);
             }
         }
     }
@@ -172,21 +187,13 @@ pub struct PartitionMember {
 pub fn partition_members(catalog: &CatalogSnapshot, table: &TableDescriptor) -> Vec<PartitionMember> {
     let Some(parent) = catalog.partitioned(table.id) else { return Vec::new() };
     let (mut indexes, mut constraints) = (Vec::new(), Vec::new());
-    if table.primary_key.is_some() && parent.primary_key.is_some() {
-        indexes.push([table, parent].map(oids::primary_index));
-        constraints.push([table, parent].map(oids::primary_constraint));
+    for link in super::index_links(catalog, table) {
+        indexes.push([oids::index(table, link.own), oids::index(parent, link.above)]);
+        if table.is_key_index(link.own) && parent.is_key_index(link.above) {
+            constraints.push([oids::key_constraint(table, link.own), oids::key_constraint(parent, link.above)]);
+        }
     }
     let is_free = |taken: &[[u32; 2]], id: u32| taken.iter().all(|[own, _]| *own != oids::of(id));
-    for above in &parent.indexes {
-        let own = table.indexes.iter().find(|own| own.is_like((table, parent), above) && is_free(&indexes, own.id));
-        let Some(own) = own else { continue };
-        indexes.push([own.id, above.id].map(oids::of));
-        constraints.extend(own.constraint.then(|| [own, above].map(oids::unique_constraint)));
-    }
-    for above in &parent.expression_indexes {
-        let own = table.expression_indexes.iter().find(|own| own.is_like(above) && is_free(&indexes, own.id));
-        indexes.extend(own.map(|own| [own.id, above.id].map(oids::of)));
-    }
     for above in &parent.foreign_keys {
         let alike = table
             .foreign_keys

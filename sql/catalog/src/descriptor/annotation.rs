@@ -18,6 +18,8 @@ pub enum AnnotationKind {
     Cluster = 3,
     /// A column's `attstattarget`.
     Statistics = 4,
+    /// The `attstattarget` of each column of an index, comma-separated. The annotation's `part` is the index's oid.
+    IndexStatistics = 57,
     /// A column's `attstorage`.
     Storage = 5,
     /// A column's `attcollation`, if it is not that of its built-in type.
@@ -49,11 +51,34 @@ pub enum AnnotationKind {
     KeyIncluded = 23,
     /// The oid of the composite type of a typed table (`reloftype`).
     OfType = 30,
+    /// The indexes of a partition that are attached to indexes of its parent; see
+    /// [`TableDescriptor::stored_index_links`].
+    IndexLinks = 70,
+    /// Marks an index of a partitioned table as invalid, because some partition has no valid index attached to it. The
+    /// annotation has no value.
+    IncompleteIndex = 71,
+    /// Marks a partition's index that was created as a copy of its parent's. The annotation has no value.
+    InheritedIndex = 72,
+    /// A rule's `ev_enabled`, unless it is `O`. The annotation's `part` is the rule's object id.
+    RuleState = 73,
+    /// The id and the name, comma-separated, of the constraint that a foreign key to an ancestor has for this
+    /// partition. The annotation's `part` is the id of the foreign key.
+    PartitionConstraint = 80,
+    /// The table's storage parameters with the prefix `toast.`, as comma-separated `name=value` pairs without it.
+    ToastParameters = 81,
+    /// The text of a column's value in the rows that were stored before the column was added (`attmissingval`).
+    MissingValue = 82,
+    /// The names that the columns of an index had at its creation, separated by [`NAME_SEPARATOR`]. It is set when one
+    /// of them is renamed, because an index keeps the old names. The primary key's `part` is [`WHOLE`].
+    IndexColumnNames = 83,
 }
 
 /// The `part` value for an annotation on the table as a whole. Any other `part` is the id of a column, an index or a
 /// CHECK constraint. These ids are never reused.
 pub const WHOLE: u32 = 0;
+
+/// The separator in a list of names, which no name can contain.
+pub const NAME_SEPARATOR: &str = "\0";
 
 /// A table's annotations, keyed by their kind and the part of the table (column, index, check) that they apply to.
 pub type Annotations = BTreeMap<u64, String>;
@@ -71,6 +96,13 @@ impl TableRelationships {
     /// Returns true if some part of the table has an annotation of this kind.
     pub(crate) fn has_annotation(&self, topic: AnnotationKind) -> bool {
         self.annotations.range(key(topic, 0)..=key(topic, u32::MAX)).next().is_some()
+    }
+
+    /// Moves each annotation of this kind to the part that `new_part` returns for its present one.
+    pub fn renumber_annotations(&mut self, topic: AnnotationKind, new_part: impl Fn(u32) -> u32) {
+        let moved = |own: u64| if own >> 32 == topic as u64 { key(topic, new_part(own as u32)) } else { own };
+        let all = std::mem::take(&mut self.annotations);
+        self.annotations = all.into_iter().map(|(own, text)| (moved(own), text)).collect();
     }
 
     /// Removes the annotations of this kind for which `is_removed` holds.
@@ -91,10 +123,29 @@ impl TableDescriptor {
         self.annotation(topic, part).into_iter().flat_map(|list| list.split(','))
     }
 
+    /// Returns the id and the name of the constraint that the foreign key `key` has for this partition.
+    pub fn partition_constraint(&self, key: u32) -> Option<(u32, &str)> {
+        let (id, name) = self.annotation(AnnotationKind::PartitionConstraint, key)?.split_once(',')?;
+        Some((id.parse().ok()?, name))
+    }
+
+    /// Returns the id of each foreign key that has a constraint for this partition, with the id and the name of that.
+    pub fn partition_constraints(&self) -> impl Iterator<Item = (u32, u32, &str)> {
+        let [first, last] = [0, u32::MAX].map(|part| key(AnnotationKind::PartitionConstraint, part));
+        let keys = self.family.annotations.range(first..=last).map(|(own, _)| *own as u32);
+        keys.filter_map(|key| self.partition_constraint(key).map(|(id, name)| (key, id, name)))
+    }
+
     /// Returns the positions of the columns after the primary key's INCLUDE.
     pub fn key_included(&self) -> Vec<usize> {
         let position = |id: &str| self.columns.iter().position(|column| id.parse() == Ok(column.id));
         self.annotations(AnnotationKind::KeyIncluded, WHOLE).filter_map(position).collect()
+    }
+
+    /// Returns the statistics target of the column at position `at` of the index with this oid; -1 for the default.
+    pub fn index_statistics_target(&self, index: u32, at: usize) -> i32 {
+        let target = self.annotations(AnnotationKind::IndexStatistics, index).nth(at);
+        target.and_then(|target| target.parse().ok()).unwrap_or(-1)
     }
 
     /// Sets an annotation to a comma-separated list, or removes it if there are no items.

@@ -26,6 +26,19 @@ impl ReferencedRoutines {
         }
     }
 
+    /// Collects the functions and operators that the statements of `object` may call, which name them in full.
+    pub fn of_object(object: &Object, catalog: &CatalogSnapshot) -> Self {
+        let candidates = catalog.candidates_in(&words(&object.statements.join(" ")));
+        ReferencedRoutines {
+            named: object.objects.iter().copied().collect(),
+            objects: with_callees(
+                candidates.iter().chain(&object.objects).filter_map(|id| catalog.object(*id)),
+                catalog,
+            ),
+            ..ReferencedRoutines::of(iter::empty(), catalog)
+        }
+    }
+
     /// Collects the functions, operators and relations that a table's expressions reference.
     pub fn of_table(table: &TableDescriptor, catalog: &CatalogSnapshot) -> Self {
         let mut callable = ReferencedRoutines::of(table.expressions(), catalog);
@@ -99,9 +112,10 @@ impl CalleeCollector<'_> {
     }
 }
 
-/// Returns true for a function, an operator, or a text search configuration or dictionary.
+/// Returns true for a function, an operator, a user-defined operator class or family, or a text search configuration or
+/// dictionary.
 pub(crate) fn is_called(object: &Object) -> bool {
-    if object.kind.is_text_search() {
+    if object.kind.is_text_search() || (object.kind.is_class_or_family() && object.extension.is_none()) {
         return true;
     }
     matches!(object.kind, ObjectKind::Function | ObjectKind::Operator)
@@ -138,6 +152,7 @@ mod tests {
                 rule_of: None,
                 extension: None,
                 is_bound: true,
+                properties: None,
             };
             Arc::new(object)
         };

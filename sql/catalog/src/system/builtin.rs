@@ -32,17 +32,12 @@ const KNOWN: [&str; 17] = [
 
 /// The tables that are always empty.
 const EMPTY: &[&str] = &[
-    "pg_event_trigger",
     "pg_foreign_data_wrapper",
     "pg_foreign_server",
     "pg_foreign_table",
     "pg_ident_file_mappings",
     "pg_parameter_acl",
     "pg_prepared_xacts",
-    "pg_publication",
-    "pg_publication_namespace",
-    "pg_publication_rel",
-    "pg_publication_tables",
     "pg_replication_origin",
     "pg_replication_origin_status",
     "pg_replication_slots",
@@ -57,10 +52,6 @@ const EMPTY: &[&str] = &[
     "pg_stat_subscription",
     "pg_stat_subscription_stats",
     "pg_stat_wal_receiver",
-    "pg_statistic",
-    "pg_statistic_ext_data",
-    "pg_stats_ext",
-    "pg_stats_ext_exprs",
     "pg_subscription",
     "pg_subscription_rel",
     "pg_transform",
@@ -76,6 +67,9 @@ pub fn rows(snapshot: &CatalogSnapshot, name: &str) -> SqlResult<Option<SystemTa
     if KNOWN.contains(&name) {
         table.extend(all_rows(snapshot, &table, name)?);
     }
+    if name == "pg_operator" {
+        super::type_members::add_operators(snapshot, &mut table)?;
+    }
     if name == "pg_am" {
         let installed = snapshot.of_kind(ObjectKind::Extension).filter_map(|own| pg::extensions::named(&own.name));
         let row =
@@ -85,9 +79,14 @@ pub fn rows(snapshot: &CatalogSnapshot, name: &str) -> SqlResult<Option<SystemTa
     Ok(Some(table))
 }
 
-/// The kinds of objects that extensions are made of.
-const ROUTINES_AND_TYPES: [ObjectKind; 4] =
-    [ObjectKind::Function, ObjectKind::Type, ObjectKind::Operator, ObjectKind::OperatorClass];
+/// The kinds of objects that have rows in the tables about functions, types and operators.
+const ROUTINES_AND_TYPES: [ObjectKind; 5] = [
+    ObjectKind::Function,
+    ObjectKind::Type,
+    ObjectKind::Operator,
+    ObjectKind::OperatorClass,
+    ObjectKind::OperatorFamily,
+];
 
 fn all_rows(snapshot: &CatalogSnapshot, table: &SystemTable, name: &str) -> SqlResult<pg::Rows> {
     let (mut groups, kinds) = (

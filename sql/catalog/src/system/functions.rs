@@ -16,6 +16,7 @@ use crate::{
     name::{PG_CATALOG, quoted},
     oids,
     sequence::Owner,
+    toast::ToastTable,
     types::{Datum, NO_TYPE_MOD, PgType, values},
 };
 
@@ -80,7 +81,9 @@ const FUNCTIONS: &[(&str, Body)] = &[
     }),
     ("pg_index_column_has_property", |names, a| {
         let index = names.any_index(&a[0]);
-        Ok(index.and_then(|index| index.column_property(a[1].as_i64()?, text(&a[2]))).map_or(Datum::Null, Datum::Bool))
+        Ok(index
+            .and_then(|index| index.column_property(&names.0, a[1].as_i64()?, text(&a[2])))
+            .map_or(Datum::Null, Datum::Bool))
     }),
     ("pg_index_has_property", |names, a| {
         Ok(names.any_index(&a[0]).and_then(|index| index.property(text(&a[1]))).map_or(Datum::Null, Datum::Bool))
@@ -88,9 +91,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_collation_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("pg_column_is_updatable", |names, a| match names.table_of(&a[0]) {
         Some(table) => Ok(Datum::Bool(table.family.materialized.is_none() && a[1].as_i64() > Some(0))),
-        None => {
-            names.inquire(COLUMN_IS_UPDATABLE, &a[0], &[&[Datum::Oid(number(&a[0]).unwrap_or(0))], &a[1..]].concat())
-        }
+        None => names.is_updatable(COLUMN_IS_UPDATABLE, a),
     }),
     ("pg_conversion_is_visible", |_, _| Ok(Datum::Bool(true))),
     ("pg_describe_object", |names, a| {
@@ -98,8 +99,25 @@ const FUNCTIONS: &[(&str, Body)] = &[
         let address = Address { class, oid, column };
         match names.0.entity(address) {
             Some(_) => Ok(Datum::text(names.0.described(address))),
-            None => names.inquire(DESCRIBE_OBJECT, &a[1], a),
+            None if let Some(text) = super::internal_objects::description(&names.0, address) => Ok(Datum::text(text)),
+            None => match super::object_address::described(&names.0, address)? {
+                Some(shown) => Ok(shown.map_or(Datum::Null, Datum::text)),
+                None => names.inquire(DESCRIBE_OBJECT, &a[1], a),
+            },
         }
+    }),
+    ("pg_filenode_relation", |names, a| {
+        let is_default = matches!(number(&a[0]), Some(0 | oids::TABLESPACE));
+        let found =
+            names.class_column(("relfilenode", &a[1]), "oid")?.filter(|_| is_default && number(&a[1]) != Some(0));
+        let is_temporary = |oid: &u32| {
+            names
+                .0
+                .securable(*oid)
+                .and_then(|own| own.schema)
+                .is_some_and(|schema| schema.starts_with(crate::descriptor::TEMPORARY))
+        };
+        Ok(found.filter(|oid| !is_temporary(oid)).map_or(Datum::Null, Datum::Oid))
     }),
     ("pg_function_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("pg_get_constraintdef", FunctionCatalog::constraint),
@@ -123,19 +141,28 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_get_functiondef", |names, a| shown(&names.0, DefinitionFunction::Function, a)),
     ("pg_get_indexdef", |names, a| Ok(names.index_definition(&a[0], a.get(1), is_true(a.get(2))))),
     ("pg_get_partition_constraintdef", |names, a| {
-        let partition = names.table_of(&a[0]).and_then(|table| table.family.partition.as_ref());
-        Ok(partition.map_or(Datum::Null, |partition| Datum::text(names.0.without_aliases(&partition.constraint))))
+        let shown = names.table_of(&a[0]).map(|table| super::opclasses::partition_constraint(&names.0, table));
+        Ok(shown.transpose()?.flatten().map_or(Datum::Null, Datum::text))
     }),
     ("pg_get_partkeydef", |names, a| {
         let key = names.table_of(&a[0]).and_then(|table| table.family.partitioned_by.as_ref());
         Ok(key.map_or(Datum::Null, |key| Datum::text(names.0.without_aliases(key))))
+    }),
+    ("pg_get_replica_identity_index", |names, a| {
+        let index = names.table_of(&a[0]).and_then(|table| table.replica_identity_index());
+        Ok(index.map_or(Datum::Null, |(oid, _)| Datum::Oid(oid)))
     }),
     ("pg_get_ruledef", FunctionCatalog::rule),
     ("pg_get_serial_sequence", |names, a| names.serial_sequence(&a[0], &a[1])),
     ("pg_get_statisticsobjdef", |names, a| names.inquire(pg::STATISTICS_DEFINITION, &a[0], a)),
     ("pg_get_statisticsobjdef_columns", |names, a| names.inquire(pg::STATISTICS_COLUMNS, &a[0], a)),
     ("pg_get_statisticsobjdef_expressions", |names, a| names.inquire(pg::STATISTICS_EXPRESSIONS, &a[0], a)),
-    ("pg_get_triggerdef", |names, a| shown(&names.0, DefinitionFunction::Trigger, a)),
+    ("pg_get_triggerdef", |names, a| {
+        match number(&a[0]).and_then(|oid| super::internal_triggers::with_oid(&names.0, oid)) {
+            Some(trigger) => Ok(Datum::text(trigger.definition(&names.0, is_true(a.get(1))))),
+            None => shown(&names.0, DefinitionFunction::Trigger, a),
+        }
+    }),
     ("pg_get_userbyid", |names, a| {
         let oid = number(&a[0]).unwrap_or(0);
         Ok(Datum::text(
@@ -160,12 +187,19 @@ const FUNCTIONS: &[(&str, Body)] = &[
     }),
     ("pg_opclass_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("pg_relation_filenode", |names, a| {
-        Ok(names.table_of(&a[0]).map_or_else(|| a[0].clone(), |table| Datum::Oid(oids::of(table.storage_id))))
+        Ok(names.class_column(("oid", &a[0]), "relfilenode")?.filter(|file| *file != 0).map_or(Datum::Null, Datum::Oid))
     }),
-    ("pg_relation_is_publishable", |_, _| Ok(Datum::Bool(false))),
+    ("pg_relation_is_publishable", |names, a| {
+        let exists = number(&a[0]).and_then(|oid| names.0.securable(oid)).is_some();
+        Ok(if exists {
+            Datum::Bool(names.table_of(&a[0]).is_some_and(|own| own.is_publishable()))
+        } else {
+            Datum::Null
+        })
+    }),
     ("pg_relation_is_updatable", |names, a| match names.table_of(&a[0]) {
         Some(table) => Ok(Datum::Int4(if table.family.materialized.is_none() { ALL_CHANGES } else { 0 })),
-        None => names.inquire(RELATION_IS_UPDATABLE, &a[0], &[Datum::Oid(number(&a[0]).unwrap_or(0)), a[1].clone()]),
+        None => names.is_updatable(RELATION_IS_UPDATABLE, a),
     }),
     ("pg_statistics_obj_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("pg_table_is_visible", |names, a| Ok(Datum::Bool(names.is_visible(&a[0])))),
@@ -213,9 +247,7 @@ fn format_type(oid: &Datum, type_mod: &Datum) -> Datum {
     // -1, `character` is shown as `bpchar` and `bit` is quoted, because the plain names imply a length of 1.
     Datum::text(match (PgType::from_oid(oid), type_mod.as_i64().and_then(|value| i32::try_from(value).ok())) {
         _ if oid == 0 => "-".to_owned(),
-        (None, _) if let Some(own) = pg::relations::all().iter().find(|own| pg_type::row_type(own) == oid) => {
-            if own.schema == PG_CATALOG { own.name.to_owned() } else { format!("{}.{}", own.schema, own.name) }
-        }
+        (None, _) if let Some(name) = pg_type::system_type_name(oid) => name,
         (Some(known), None) => known.sql_name().to_owned(),
         (_, type_mod) => pg::io::shown_with(oid, type_mod.unwrap_or(NO_TYPE_MOD)),
     })
@@ -262,8 +294,8 @@ pub fn shown(snapshot: &CatalogSnapshot, what: DefinitionFunction, arguments: &[
     }
 }
 
-/// Returns the stored SQL text of a rule or function, as a fallback if deparsing is not possible. That happens for a
-/// function body with DML, and for a rule with a clause that the deparser would drop.
+/// Returns the stored SQL text of a rule or function, which has the same meaning as the deparsed one. It keeps a dump
+/// complete if the definition cannot be analysed any more.
 fn stored_text(what: DefinitionFunction, object: &Object) -> Option<String> {
     let mut statements = object.statements.iter().filter(|text| !pg::definitions::is_comment(text));
     match what {
@@ -339,6 +371,18 @@ impl FunctionCatalog {
         self.0.by_id(id_of(datum)?)
     }
 
+    /// Returns the TOAST table whose oid, or whose index's oid, is in `datum`.
+    fn toast_of(&self, datum: &Datum) -> Option<ToastTable<'_>> {
+        ToastTable::with_oid(&self.0, number(datum)?)
+    }
+
+    /// Returns the oid in the column `wanted` of the row of `pg_class` that has this oid in the column `known`.
+    fn class_column(&self, (known, oid): (&str, &Datum), wanted: &str) -> SqlResult<Option<u32>> {
+        let Some(classes) = super::table(&self.0, PG_CATALOG, "pg_class")? else { return Ok(None) };
+        let row = number(oid).and_then(|oid| classes.find(known, &Value::Oid(oid))?.pop());
+        Ok(row.zip(classes.place(wanted)).and_then(|(row, column)| classes.rows()[row][column].as_oid()))
+    }
+
     /// Returns the index of any kind whose oid is in `datum`.
     fn any_index(&self, datum: &Datum) -> Option<indexes::Index<'_>> {
         indexes::of(self.holder(datum)?).find(|index| Some(index.oid) == number(datum))
@@ -362,6 +406,9 @@ impl FunctionCatalog {
 
     /// Returns true if the relation's unqualified name resolves to it.
     fn is_visible(&self, datum: &Datum) -> bool {
+        if self.toast_of(datum).is_some() {
+            return false;
+        }
         let relation = self.holder(datum);
         let view = number(datum).and_then(pg::oids::object_of).and_then(|id| self.0.object(id));
         let index = relation.and_then(|table| oids::indexes(table).find(|(oid, _)| Some(*oid) == number(datum)));
@@ -371,7 +418,8 @@ impl FunctionCatalog {
             (.., Some(view)) => (&view.schema, &view.name),
             _ => {
                 let system = pg::relations::all().iter().find(|known| Some(known.oid) == number(datum));
-                return system.is_some_and(|known| known.schema == PG_CATALOG || self.finds(known.schema));
+                return system.is_some_and(|known| known.schema == PG_CATALOG || self.finds(known.schema))
+                    || number(datum).and_then(super::system_indexes::find).is_some();
             }
         };
         self.finds(schema)
@@ -452,6 +500,28 @@ impl FunctionCatalog {
         })
     }
 
+    /// Calls `pg_relation_is_updatable` or `pg_column_is_updatable` for a relation that is no table. The last argument
+    /// says whether INSTEAD OF triggers count.
+    fn is_updatable(&self, function: u32, arguments: &[Datum]) -> SqlResult<Datum> {
+        let oid = number(&arguments[0]).unwrap_or(0);
+        let mut names = match pg::oids::object_of(oid).and_then(|id| self.0.object(id)) {
+            Some(view) => Arc::unwrap_or_clone(analyzer_catalog::with_rules(view.id, &self.0)?),
+            None => pg::AnalyzerCatalog::new(),
+        };
+        if is_true(arguments.last()) {
+            names.add_rules_for_instead_triggers()?;
+        }
+        let mut all = vec![Value::Oid(oid)];
+        for datum in &arguments[1..] {
+            all.push(values::value(datum, datum.pg_type().plain())?);
+        }
+        Ok(match names.inquire(function, &all, &self.schemas())? {
+            Value::Bool(truth) => Datum::Bool(truth),
+            Value::Int4(events) => Datum::Int4(events),
+            _ => Datum::Null,
+        })
+    }
+
     /// Implements `pg_get_expr` for an [`expression_of`] placeholder. Returns the argument defaults of the function
     /// `oid`, or the condition of the CHECK constraint `oid`.
     fn stored_expression(&self, oid: u32, pretty: bool) -> SqlResult<Datum> {
@@ -512,6 +582,9 @@ impl FunctionCatalog {
         if let Some(table) = self.key_of(datum, oids::primary_constraint) {
             return Datum::text(primary_key_definition(table));
         }
+        if let Some(definition) = number(datum).and_then(super::system_indexes::constraint_definition) {
+            return Datum::text(definition);
+        }
         let check = self
             .holder(datum)
             .and_then(|table| Some((table, table.checks.iter().find(|check| Some(check.id) == id_of(datum))?)));
@@ -544,6 +617,10 @@ impl FunctionCatalog {
     }
 
     fn foreign_key_definition(&self, datum: &Datum) -> Option<Datum> {
+        if let Some(own) = self.0.partition_constraint_with(number(datum)?) {
+            let key = self.0.key_within(own.key, own.partition).ok()?;
+            return Some(Datum::text(key.definition(own.child, own.partition, !self.finds(&own.partition.schema))));
+        }
         let id = id_of(datum)?;
         let found = |table: &Arc<TableDescriptor>| {
             Some((Arc::clone(table), table.foreign_keys.iter().find(|key| key.id == id)?.clone()))
@@ -561,7 +638,18 @@ impl FunctionCatalog {
                 primary_index_definition(table),
             ),
             (None, Some((table, index))) => {
-                (index.positions().map(|at| quoted(&table.columns[at].name)).collect(), index_definition(table, index))
+                let definition = self.0.with_visible_classes(index_definition(table, index));
+                (index.positions().map(|at| quoted(&table.columns[at].name)).collect(), definition)
+            }
+            _ if let Some(index) = number(datum).and_then(super::system_indexes::find) => {
+                (index.column_names(), index.definition())
+            }
+            (None, None) if let Some(toast) = self.toast_of(datum).filter(|own| Some(own.index()) == number(datum)) => {
+                let ([(_, table), (_, index)], schema) = (toast.relations(), toast.schema());
+                let columns =
+                    Vec::from_iter(super::pg_attribute::TOAST_COLUMNS[..2].iter().map(|own| own.0.to_owned()));
+                let keys = columns.join(", ");
+                (columns, format!("CREATE UNIQUE INDEX {index} ON {schema}.{table} USING btree ({keys})"))
             }
             (None, None) => match self.expression_index(datum, pretty) {
                 Some(on_expressions) => on_expressions,

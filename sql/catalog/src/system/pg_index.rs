@@ -17,6 +17,7 @@ use crate::{
     error::SqlResult,
     name::PG_CATALOG,
     oids,
+    toast::ToastTable,
     types::Datum,
 };
 
@@ -25,7 +26,26 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     for table in snapshot.tables() {
         indexes::of(table).for_each(|index| push(&mut rows, snapshot, table, &index));
     }
+    push_toast_indexes(&mut rows, snapshot);
     Ok(rows)
+}
+
+fn push_toast_indexes(rows: &mut SystemTable, snapshot: &CatalogSnapshot) {
+    /// The oids of the operator classes `oid_ops` and `int4_ops`.
+    const CLASSES: [u32; 2] = [1981, 1978];
+    let mut model = SystemTable::of(PG_CATALOG, "pg_index");
+    model.push(&[("indnatts", int2(2)), ("indnkeyatts", int2(2))]);
+    for (name, numbers) in [("indkey", [1, 2]), ("indcollation", [0, 0]), ("indclass", CLASSES), ("indoption", [0, 0])]
+    {
+        model.amend(&[(name, vector(numbers.into_iter()))]);
+    }
+    let set = ["indisunique", "indisprimary", "indimmediate", "indisvalid", "indisready", "indislive"];
+    let unset = ["indnullsnotdistinct", "indisexclusion", "indisclustered", "indcheckxmin", "indisreplident"];
+    model.amend(&set.map(|name| (name, truth(true))));
+    model.amend(&unset.map(|name| (name, truth(false))));
+    for toast in ToastTable::all(snapshot) {
+        rows.push_like(&model.rows()[0], &[("indexrelid", oid(toast.index())), ("indrelid", oid(toast.oid))]);
+    }
 }
 
 /// Formats numbers as an `int2vector` or `oidvector`, that is, separated by spaces.
@@ -59,6 +79,7 @@ fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescrip
     let said = |shown: Option<&ShownExpression>| {
         shown.map_or(Datum::Null, |shown| text(format!("{}{FORMS}{}", shown.plain, shown.pretty)))
     };
+    let id = table.index_id(index.name).unwrap_or_default();
     let is_chosen = |topic| truth(table.annotation(topic, WHOLE).is_some_and(|said| said.parse() == Ok(index.oid)));
     rows.push(&[
         ("indexrelid", oid(index.oid)),
@@ -71,9 +92,9 @@ fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescrip
         ("indisexclusion", truth(index.on_expressions.is_some_and(|own| own.exclusion.is_some()))),
         ("indimmediate", truth(index.immediate)),
         ("indisclustered", is_chosen(AnnotationKind::Cluster)),
-        ("indisvalid", truth(index.valid && (index.primary || indexes::covers_partitions(snapshot, table, index.oid)))),
+        ("indisvalid", truth(table.is_valid_index(id) && indexes::covers_partitions(snapshot, table, index.oid))),
         ("indcheckxmin", truth(false)),
-        ("indisready", truth(true)),
+        ("indisready", truth(table.is_ready_index(id))),
         ("indislive", truth(true)),
         ("indisreplident", is_chosen(AnnotationKind::ReplicaIdentity)),
         ("indkey", vector(index.columns.iter().map(|column| column.number))),

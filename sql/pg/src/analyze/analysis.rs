@@ -10,7 +10,13 @@ use rupg_types::{Value, oid};
 
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
-    analyze::{binding::BoundRules, compat::column_privileges, privileges, privileges::Authorship, row_security},
+    analyze::{
+        binding::{BoundRules, Product},
+        compat::column_privileges,
+        privileges,
+        privileges::Authorship,
+        row_security,
+    },
     compat::{column_definitions, function_alias, group_keys, merge_target, pg15, row_domains, wait_policy},
     extensions::base_type,
     functions::{collations, overrides},
@@ -31,10 +37,12 @@ fn said<'a>(
     names: Arc<AnalyzerCatalog>,
     path: &[String],
 ) -> Result<(Cow<'a, Node>, Arc<AnalyzerCatalog>)> {
+    let mut node = Cow::Borrowed(&parsed.node);
+    crate::compat::temporary_routines::bypass(&mut node, names.catalog(), path);
     if !parsed.text().to_ascii_lowercase().contains("pg_") {
-        return Ok((Cow::Borrowed(&parsed.node), names));
+        return Ok((node, names));
     }
-    let mut node = parsed.node.clone();
+    let mut node = node.into_owned();
     let names = system::put_into_text(&mut node, names, path)?;
     Ok((Cow::Owned(node), names))
 }
@@ -45,15 +53,10 @@ fn has_rules(names: &AnalyzerCatalog) -> bool {
 }
 
 /// Fails with 0A000 for writes whose rewrite rules (CREATE RULE) FlareDB would otherwise silently skip: a write inside
-/// WITH or inside a function, and MERGE.
+/// WITH or inside a function.
 fn check_rules(node: &mut Node, runtime: &Runtime<'_>) -> Result<()> {
-    let merges = matches!(node, Node::MergeStmt(_));
-    if merges || rupg_analyze::query_rewrite(node, runtime)?.is_some() {
-        return Err(not_yet(if merges {
-            "MERGE of tables with rules"
-        } else {
-            "a write inside WITH or a function to a table with rules"
-        }));
+    if rupg_analyze::query_rewrite(node, runtime)?.is_some() {
+        return Err(not_yet("a write inside WITH or a function to a table with rules"));
     }
     let mut inner = Vec::new();
     in_lists::children(node, &mut inner);
@@ -137,6 +140,8 @@ fn drop_void_arguments(statement: &mut Node, declared: &[u32]) {
 /// two can differ if the statement has several mistakes, because rupg checks in a different order.
 fn first_error(statement: &Node, error: Error, analyse: impl Fn(&Node) -> Result<Query>) -> Error {
     let fails = |node: &Node| analyse(node).err();
+    let error = crate::compat::recursive_writes::error(statement, &error).unwrap_or(error);
+    let error = json_subscripts::slice_error(statement, &error).unwrap_or(error);
     let error = in_lists::error_of_item(statement, &error, fails).map_or(error, pg15::worded);
     let error = pg15::later_cast_before(statement, fails).unwrap_or(error);
     let is_before = |nested: &Error| error.position().is_some_and(|place| nested.position() < Some(place));
@@ -236,6 +241,7 @@ impl Statement {
             match analysed.as_ref().err().and_then(json_subscripts::refused) {
                 Some(place) if json_subscripts::spell_out(node.to_mut(), place) => {}
                 _ if analysed.as_ref().is_err_and(|error| spell_out_row(node.to_mut(), error)) => {}
+                _ if analysed.is_err() && crate::compat::anonymous_rows::select_fields(node.to_mut()) => {}
                 _ => {
                     let analyse =
                         |node: &Node| rupg_analyze::analyze(node, &Runtime::naming(facts, &names), &parameters);
@@ -274,8 +280,8 @@ impl Statement {
         let returning = rules.take_returning(node.to_mut(), &parameters).map_err(pg15::worded)?;
         let Some(mut products) = rules.rewrite(&node).map_err(pg15::worded)? else { return Ok(None) };
         returning.iter().try_for_each(|clause| clause.attach(&mut products))?;
-        let statement = |product: &rupg_analyze::Product| {
-            let query = rules.analyse(|runtime| rupg_analyze::analyze_product(product, runtime, &parameters));
+        let statement = |product: &Product| {
+            let query = rules.analyse(|runtime| product.analyse(runtime, &parameters));
             let mut query = query.map_err(pg15::worded)?;
             let authorship = rules.assign_privileges(&node, product, &mut query)?;
             returning.iter().filter(|_| product.sets_tag).try_for_each(|clause| clause.complete(&mut query))?;
@@ -283,16 +289,13 @@ impl Statement {
             let analysed = Self::analysed(parsed, &names, facts, declared, &authorship, |_| {
                 wait_policy::restore(query, &product.stmt, names.catalog())
             })?;
-            match &analysed.query.write {
-                Some(_) => Ok((analysed, product.sets_tag)),
-                None => Err(not_yet("a rule that reads rows and writes none")),
-            }
+            Ok((analysed, product.sets_tag))
         };
         let statements = products.iter().map(statement).collect::<Result<_>>()?;
         // Take the parameter types from the original statement, because the rules may drop every use of a parameter.
         let original = rupg_analyze::analyze(&node, &Runtime::naming(facts, &names), &parameters);
         let types = original.map_or_else(|_| declared.to_vec(), |query| query.params);
-        Ok(Some((statements, types, rupg_analyze::copy_rules_error(&products))))
+        Ok(Some((statements, types, Product::copy_error(&products))))
     }
 
     fn analysed(
@@ -317,6 +320,7 @@ impl Statement {
         if let Some(error) = pg15::later_cast(&query).or_else(|| typed_too_late(&query)) {
             return Err(error);
         }
+        json_subscripts::type_error(&query).map_or(Ok(()), Err)?;
         Self::settled_on(query, names, &runtime, Some(declared), authorship)
     }
 
@@ -330,6 +334,10 @@ impl Statement {
         authorship: &Authorship,
     ) -> Result<Self> {
         nested_aggregate(&query).map_or(Ok(()), Err)?;
+        if !matches!(authorship, Authorship::Rules { .. }) {
+            crate::compat::view_defaults::check(&query, runtime)?;
+        }
+        crate::compat::outer_references::check_lateral_target(&query)?;
         let mut refusal = None;
         if let Some(authority) = runtime.authority() {
             names.apply_casts(&mut query);
@@ -337,6 +345,7 @@ impl Statement {
             privileges::check_schemas(&query, authorship, runtime, &*authority)?;
             row_security::apply(&mut query, runtime, names, &*authority, authorship)?;
             refusal = privileges::check(&query, names, &*authority).err();
+            each_query(&mut query, &mut crate::functions::partition_classes::check_calls);
         }
         query.perms.clear();
         base_type::retype(&mut query, names.catalog(), declared);
@@ -346,6 +355,7 @@ impl Statement {
         try_visit_mut(&mut query, |query| {
             function_alias::check(query)?;
             group_keys::check(query)?;
+            crate::compat::outer_references::check_direct_arguments(query)?;
             check_view_upsert(query, names)?;
             row_domains::check(query)?;
             query
@@ -362,7 +372,14 @@ impl Statement {
         system::settle_table_oids(&mut query);
         let statement = Statement { query, names, refusal, collations, arbiter_condition: None };
         statement.check()?;
+        statement.check_xmax_uses()?;
         Ok(statement)
+    }
+
+    /// Returns whether a statement that rules have produced is an action that returns rows: a SELECT or VALUES.
+    pub fn is_select_action(&self) -> bool {
+        let is_notify = self.query.targets.first().is_some_and(|own| own.name == crate::compat::rule_notify::MARKER);
+        self.query.write.is_none() && !is_notify
     }
 
     /// Checks the parameters against their domains' constraints. Fails with 23502 or 23514 for a violation.

@@ -63,13 +63,31 @@ pub enum ObjectKind {
     Query,
     /// A condition of a row security policy, stored as an internal view that users do not see.
     Condition,
-    /// An operator class, with its family.
+    /// An operator class. That of an extension includes its family.
     OperatorClass,
+    /// A user-defined operator family.
+    OperatorFamily,
     /// An extension. Its members are separate objects.
     Extension,
     /// A COMMENT ON something that has no `ObjectKind`, such as a table or a column. FlareDB stores such a comment as
     /// an object of its own.
     Note,
+    /// A publication. Its tables and schemas are separate objects.
+    Publication,
+    /// The membership of a table in a publication.
+    PublishedTable,
+    /// The membership of a schema's tables in a publication.
+    PublishedSchema,
+    /// An event trigger.
+    EventTrigger,
+}
+
+impl ObjectKind {
+    /// Returns false for the kinds that are stored as fields instead of SQL, and are unknown to the analyser.
+    pub fn has_sql_definition(self) -> bool {
+        use ObjectKind::{EventTrigger, Publication, PublishedSchema, PublishedTable};
+        !matches!(self, Publication | PublishedTable | PublishedSchema | EventTrigger)
+    }
 }
 
 /// The name and the dependencies of an object in the analyser catalog.
@@ -138,7 +156,9 @@ fn entries(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<Entry>> {
         add(trigger.oid, Entry::Trigger(trigger.clone()));
     });
     catalog.rules().filter(|rule| rule.event != VIEWS).for_each(|rule| add(rule.oid, Entry::Rule(rule.clone())));
-    catalog.opclasses().for_each(|class| add(class.oid, Entry::Other(class.name.clone())));
+    catalog.opclasses().for_each(|class| add(class.oid, Entry::Other(format!("{class:?}"))));
+    catalog.opfamilies().for_each(|family| add(family.oid, Entry::Other(format!("{family:?}"))));
+    catalog.aggregates().for_each(|aggregate| add(aggregate.function, Entry::Other(format!("{aggregate:?}"))));
     let of_domains = catalog.constraints().filter(|constraint| constraint.domain != 0);
     of_domains.for_each(|constraint| add(constraint.domain, Entry::Other(constraint.name.clone())));
     for (of, text) in catalog.descriptions() {
@@ -482,6 +502,9 @@ impl AnalyzerCatalog {
                 _ => {}
             }
         }
+        if matches!(parsed.node, Node::RuleStmt(_)) {
+            defined.changed.iter().chain([&id]).try_for_each(|rule| self.check_rule_returning(*rule, facts))?;
+        }
         let objects = defined.changed.clone().into_iter().chain([id]).filter_map(|id| seen(self.catalog(), id));
         let mut schemas = objects.filter_map(|object| self.catalog().schema_by_name(&object.schema));
         match schemas.find(|schema| crate::catalog::aliases::object_of(schema.oid).is_some()) {
@@ -528,7 +551,14 @@ impl AnalyzerCatalog {
         if let Some(collation) = self.collation_object(id) {
             return Some(collation);
         }
-        seen(self.catalog(), id)
+        self.class_or_family(id).or_else(|| seen(self.catalog(), id))
+    }
+
+    /// Returns the schema of the multirange type that belongs to the range type `id`.
+    pub fn multirange_schema(&self, id: u32) -> Option<&str> {
+        let row = self.catalog().types().find(|row| object_of(row.oid) == Some(id) && is_multirange(row))?;
+        let own = self.catalog().schema(row.namespace).map(|schema| schema.name.as_str());
+        own.or((row.namespace == oids::PUBLIC).then_some("public"))
     }
 
     /// Adds the objects whose definitions are generated to the result of [`entries`].
@@ -581,10 +611,12 @@ impl AnalyzerCatalog {
         defined.result.map_err(pg15::worded)?;
         if matches!(node, Node::CreateRangeStmt(_)) {
             self.check_range_collation(&changed)?;
+            super::operator_classes::check_range_classes(&changed)?;
         }
         self.set_domain_collation(&changed, collation);
         detached.map_or(Ok(()), |detached| detached.attach(&mut changed))?;
-        linked.map_or(Ok(()), |linked| linked.mend(&mut changed))?;
+        let rules = crate::collation::LetterRules::of_collation(self.collations.default);
+        linked.map_or(Ok(()), |linked| linked.mend(&mut changed, rules))?;
         extensions::base_type::catalog::check(&parsed.node, &changed)?;
         changed.commit_enums();
         self.set_catalog(changed);

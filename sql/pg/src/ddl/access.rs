@@ -29,6 +29,8 @@ pub enum Class {
     Index,
     Sequence,
     Operator,
+    OperatorClass,
+    OperatorFamily,
     Aggregate,
     Function,
     Procedure,
@@ -44,16 +46,20 @@ pub enum Class {
     TextSearchConfiguration,
     TextSearchDictionary,
     LargeObject,
+    Publication,
+    EventTrigger,
 }
 
 /// Each class with its grammar object type and the command tag of its ALTER, in the order of `Class`.
-const CLASSES: [(Class, ObjectType, &str); 21] = [
+const CLASSES: &[(Class, ObjectType, &str)] = &[
     (Class::View, ObjectType::OBJECT_VIEW, "ALTER VIEW"),
     (Class::MaterializedView, ObjectType::OBJECT_MATVIEW, "ALTER MATERIALIZED VIEW"),
     (Class::Table, ObjectType::OBJECT_TABLE, "ALTER TABLE"),
     (Class::Index, ObjectType::OBJECT_INDEX, "ALTER INDEX"),
     (Class::Sequence, ObjectType::OBJECT_SEQUENCE, "ALTER SEQUENCE"),
     (Class::Operator, ObjectType::OBJECT_OPERATOR, "ALTER OPERATOR"),
+    (Class::OperatorClass, ObjectType::OBJECT_OPCLASS, "ALTER OPERATOR CLASS"),
+    (Class::OperatorFamily, ObjectType::OBJECT_OPFAMILY, "ALTER OPERATOR FAMILY"),
     (Class::Aggregate, ObjectType::OBJECT_AGGREGATE, "ALTER AGGREGATE"),
     (Class::Function, ObjectType::OBJECT_FUNCTION, "ALTER FUNCTION"),
     (Class::Procedure, ObjectType::OBJECT_PROCEDURE, "ALTER PROCEDURE"),
@@ -69,6 +75,8 @@ const CLASSES: [(Class, ObjectType, &str); 21] = [
     (Class::TextSearchConfiguration, ObjectType::OBJECT_TSCONFIGURATION, "ALTER TEXT SEARCH CONFIGURATION"),
     (Class::TextSearchDictionary, ObjectType::OBJECT_TSDICTIONARY, "ALTER TEXT SEARCH DICTIONARY"),
     (Class::LargeObject, ObjectType::OBJECT_LARGEOBJECT, "ALTER LARGE OBJECT"),
+    (Class::Publication, ObjectType::OBJECT_PUBLICATION, "ALTER PUBLICATION"),
+    (Class::EventTrigger, ObjectType::OBJECT_EVENT_TRIGGER, "ALTER EVENT TRIGGER"),
 ];
 
 impl Class {
@@ -101,7 +109,7 @@ impl Class {
 pub enum ObjectName {
     /// The name of a table, view, index or sequence.
     Relation(TableName),
-    /// The unqualified name of a schema, a database or a language, or the oid of a large object.
+    /// The unqualified name of an object that is in no schema, such as a database, or the oid of a large object.
     Plain(String),
     /// A function, a type or an operator; [`crate::AnalyzerCatalog::find`] looks it up.
     Typed(TypedName),
@@ -340,6 +348,10 @@ fn schema_elements(text: &str) -> Result<Vec<String>> {
     let mut elements = Vec::new();
     for element in starts.windows(2).map(|pair| &text[pair[0]..pair[1]]) {
         let rank = match parse(element)?.pop().map(|parsed| parsed.node) {
+            Some(Node::ViewStmt(create)) if create.view.as_ref().is_some_and(|name| name.relpersistence == b't') => {
+                let message = "cannot create temporary relation in non-temporary schema";
+                return Err(rupg_common::Error::new(rupg_common::SqlState::INVALID_TABLE_DEFINITION, message));
+            }
             Some(Node::CreateSeqStmt(_)) => 0,
             Some(Node::CreateStmt(_)) => 1,
             Some(Node::ViewStmt(_)) => 2,

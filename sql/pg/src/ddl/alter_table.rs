@@ -89,6 +89,8 @@ pub enum AlterAction {
     OfType(Option<RelationName>),
     /// ENABLE or DISABLE TRIGGER, with the keywords that precede TRIGGER, such as ENABLE REPLICA.
     SwitchTriggers(TriggerSelection, &'static str),
+    /// ENABLE or DISABLE RULE, with the rule's name and its new `ev_enabled`.
+    SwitchRule(String, char),
     /// A subcommand that tunes PostgreSQL's storage or planner, such as SET STATISTICS.
     Hint(Hint),
 }
@@ -124,8 +126,8 @@ pub enum Hint {
     Parameters(Vec<Parameter>),
     /// SET STATISTICS of a column.
     Statistics(String, i32),
-    /// SET STATISTICS of the index column with this number, counted from 1.
-    IndexStatistics(i16),
+    /// SET STATISTICS of the index column with this number, counted from 1, and the target.
+    IndexStatistics(i16, i32),
     /// SET STORAGE of a column.
     Storage(String, String),
     /// CLUSTER ON an index, or SET WITHOUT CLUSTER.
@@ -179,6 +181,9 @@ impl AlterAction {
 
     /// Returns true if, without ONLY, the subcommand may also change the table's partitions and inheritance children.
     pub fn recurses(&self) -> bool {
+        if matches!(self, Self::Hint(Hint::Storage(..) | Hint::Statistics(..))) {
+            return true;
+        }
         let is_local = matches!(
             self,
             Self::Rename(_)
@@ -187,6 +192,7 @@ impl AlterAction {
                 | Self::RowSecurity(_)
                 | Self::ForceRowSecurity(_)
                 | Self::OfType(_)
+                | Self::SwitchRule(..)
                 | Self::Hint(_)
         );
         !is_local && self.relative().is_none()
@@ -227,6 +233,9 @@ impl AlterAction {
             Self::OfType(Some(_)) => "OF",
             Self::OfType(None) => "NOT OF",
             Self::SwitchTriggers(_, verb) => return format!("{verb} TRIGGER"),
+            Self::SwitchRule(_, 'D') => "DISABLE RULE",
+            Self::SwitchRule(..) => "ENABLE RULE",
+            Self::Hint(Hint::ColumnParameters(..)) => "ALTER COLUMN ... SET",
             Self::Hint(_) => "SET",
         };
         words.to_owned()
@@ -290,7 +299,7 @@ fn action(command: &AlterTableCmd, table: &str, tokens: Range<usize>, source: &S
     let (if_exists, cascade) = (command.missing_ok, command.behavior == DropBehavior::DROP_CASCADE);
     Ok(match (command.subtype, &command.def) {
         (T::AT_AddColumn, Some(Node::ColumnDef(column))) => {
-            let (column, constraints) = ColumnDefinition::read(column, table, source)?;
+            let (column, constraints) = ColumnDefinition::read(column, (table, false), source)?;
             A::AddColumn { column, constraints, if_not_exists: command.missing_ok }
         }
         (T::AT_DropColumn, _) => A::DropColumn { name, if_exists, cascade },
@@ -300,6 +309,10 @@ fn action(command: &AlterTableCmd, table: &str, tokens: Range<usize>, source: &S
         (T::AT_DropConstraint, _) => A::DropConstraint { name, if_exists, cascade },
         (T::AT_ValidateConstraint, _) => A::ValidateConstraint(name),
         (T::AT_AlterConstraint, Some(Node::ATAlterConstraint(alter))) => {
+            if alter.alterInheritability && alter.noinherit {
+                let message = "FOREIGN KEY constraints cannot be marked NO INHERIT";
+                return Err(Error::new(rupg_common::SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
             if alter.alterEnforceability || alter.alterInheritability {
                 return Err(not_yet("ALTER CONSTRAINT with ENFORCED or INHERIT"));
             }
@@ -325,6 +338,10 @@ fn action(command: &AlterTableCmd, table: &str, tokens: Range<usize>, source: &S
         (T::AT_DropOf, _) => A::OfType(None),
         (T::AT_AddInherit, Some(Node::RangeVar(parent))) => A::Inherit(source.relation(Some(parent))?),
         (T::AT_DropInherit, Some(Node::RangeVar(parent))) => A::NoInherit(source.relation(Some(parent))?),
+        (T::AT_EnableRule, _) => A::SwitchRule(name, 'O'),
+        (T::AT_EnableAlwaysRule, _) => A::SwitchRule(name, 'A'),
+        (T::AT_EnableReplicaRule, _) => A::SwitchRule(name, 'R'),
+        (T::AT_DisableRule, _) => A::SwitchRule(name, 'D'),
         (T::AT_EnableTrig, _) => A::SwitchTriggers(TriggerSelection::Named(name), "ENABLE"),
         (T::AT_EnableAlwaysTrig, _) => A::SwitchTriggers(TriggerSelection::Named(name), "ENABLE ALWAYS"),
         (T::AT_EnableReplicaTrig, _) => A::SwitchTriggers(TriggerSelection::Named(name), "ENABLE REPLICA"),
@@ -377,7 +394,9 @@ fn hint(command: &AlterTableCmd) -> Result<Hint> {
         (T::AT_ResetOptions, Some(Node::List(list))) => {
             Hint::ColumnParameters(required(name)?, storage::reset_parameters(list)?)
         }
-        (T::AT_SetStatistics, Some(Node::Integer(_))) if name.is_none() => Hint::IndexStatistics(command.num),
+        (T::AT_SetStatistics, Some(Node::Integer(target))) if name.is_none() => {
+            Hint::IndexStatistics(command.num, *target)
+        }
         (T::AT_SetStatistics, Some(Node::Integer(target))) => Hint::Statistics(name.unwrap_or_default(), *target),
         (T::AT_SetStorage, Some(Node::String(storage))) => Hint::Storage(required(name)?, storage.to_string()),
         (T::AT_ClusterOn | T::AT_DropCluster, _) => Hint::Cluster(name),
@@ -397,8 +416,6 @@ fn hint(command: &AlterTableCmd) -> Result<Hint> {
 
 fn unsupported(subcommand: T) -> Error {
     let words = match subcommand {
-        T::AT_EnableRule | T::AT_EnableAlwaysRule | T::AT_EnableReplicaRule => "ENABLE RULE",
-        T::AT_DisableRule => "DISABLE RULE",
         T::AT_SetExpression => "SET EXPRESSION",
         T::AT_SetStatistics => "SET STATISTICS DEFAULT",
         T::AT_GenericOptions | T::AT_AlterColumnGenericOptions => "OPTIONS",

@@ -114,8 +114,12 @@ impl Extension {
 
 /// Returns the default of an extension's setting, or `None` if no extension has this setting.
 pub fn default_setting(name: &str) -> Option<&'static str> {
-    let all = ALL.iter().flat_map(|extension| extension.settings);
-    all.copied().find(|(known, _)| *known == name).map(|(_, default)| default)
+    settings().find(|(known, _)| *known == name).map(|(_, default)| default)
+}
+
+/// Returns the name and the default of each setting of the extensions.
+pub fn settings() -> impl Iterator<Item = (&'static str, &'static str)> {
+    ALL.iter().flat_map(|extension| extension.settings).copied()
 }
 
 /// Rows of `pg_available_extensions()`: name, version, location, comment.
@@ -290,10 +294,11 @@ fn named_library(library: &str) -> Option<&'static Extension> {
 impl LinkedMember {
     /// Corrects the catalog after the rewritten statement has run: turns the new `internal` function into a C function,
     /// the new domain into the extension's base type, or the new operator class into one of the extension's method.
-    pub fn mend(self, catalog: &mut Catalog) -> Result<()> {
+    /// `rules` are those of the database's collation.
+    pub fn mend(self, catalog: &mut Catalog, rules: crate::collation::LetterRules) -> Result<()> {
         let (library, symbol) = match self.member {
             Member::Function { library, symbol } => (library, symbol),
-            Member::Type(base) => return base_type::catalog::install(base, catalog),
+            Member::Type(base) => return base_type::catalog::install(citext::variant(base, rules), catalog),
             Member::OperatorClass { method } => {
                 let made = catalog.opclasses().find(|class| object_of(class.oid) == object_of(catalog.next_oid()));
                 let made = made.map(|class| (class.oid, class.family));

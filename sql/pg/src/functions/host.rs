@@ -147,6 +147,13 @@ pub trait Host {
     fn enter_function(&self, settings: &[String], definer: Option<u32>) -> Result<()>;
     /// Called on exit from a function, to undo the matching [`Host::enter_function`].
     fn leave_function(&self) -> Result<()>;
+    /// Called before the body of a user's function runs. Returns whether `track_functions` counts the call, which then
+    /// ends with [`Host::end_tracked_call`].
+    fn begin_tracked_call(&self, _is_sql: bool) -> bool {
+        false
+    }
+    /// Counts the innermost tracked call for the function with this oid, which is `None` if the call has failed.
+    fn end_tracked_call(&self, _function: Option<u32>) {}
     /// Runs `nextval` on the sequence with this schema and name.
     fn next_value(&self, schema: &str, sequence: &str) -> Result<i64>;
     /// Returns `currval` of the sequence with this schema and name, or `lastval` if `sequence` is `None`.
@@ -157,12 +164,20 @@ pub trait Host {
     fn interrupted(&self) -> Result<()>;
     /// Sends a notice or warning to the client.
     fn notice(&self, notice: Error);
+    /// Fails with 22P05 if the client would get this notice, and its encoding lacks one of the characters.
+    fn check_notice(&self, _: &Error) -> Result<()> {
+        Ok(())
+    }
     /// Fails with 53200 if a value of this many bytes would exceed the memory limit.
     fn reserve(&self, bytes: usize) -> Result<()>;
     /// Returns the context that the statement inherits from the functions and triggers that it runs in.
     fn call_scope(&self) -> &CallScope;
     /// Calls a function that the session implements. `types` are the argument types, and `gives` is the result type.
     fn call(&self, name: &str, types: &[u32], arguments: &[Value], gives: u32) -> Result<Value>;
+    /// Calls a function that the session implements and that returns records. Returns the fields of each record.
+    fn rows(&self, name: &str, _arguments: &[Value]) -> Result<Vec<Vec<Value>>> {
+        refused(&format!("the function {name}"))
+    }
 }
 
 /// The name under which [`Host::call`] is asked for the channel at a given place among those on which the session

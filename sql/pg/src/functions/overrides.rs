@@ -19,17 +19,17 @@ use rupg_types::{
 use crate::{
     AnalyzerCatalog, Host, SqlState,
     catalog::bivariate,
-    compat::{column_definitions, nested_domains, partition_keys, pg15, text_search},
+    compat::{column_definitions, nested_domains, pg15, text_search},
     extensions,
     functions::{
         check_table, collations,
-        collations::Cases,
+        collations::CharacterRules,
         information_schema, json_rows,
         json_rows::{FORMS, Signature},
-        partition_tree, sizes,
+        partition_classes, partition_tree, record_functions, sizes,
     },
     oids::OWN_FUNCTIONS,
-    parse::{json_subscripts, number_syntax, regex_locale, walk},
+    parse::{cast_marks, json_subscripts, number_syntax, regex_locale, walk},
 };
 
 /// The oid of an internal schema that is searched before `pg_catalog`. Some of FlareDB's versions of built-in functions
@@ -48,6 +48,8 @@ enum Implementation {
     Session(fn(&[Value], &CallEnvironment<'_>) -> Result<Value>),
     /// Runs a set-returning FlareDB function that needs the client's session.
     SessionSet(fn(&[Value], &dyn Host) -> Result<Vec<Value>>),
+    /// One of the [`record_functions`], whose rows the session computes.
+    SessionRecords,
     /// Runs a set-returning FlareDB function that needs only its arguments.
     Set(fn(&[Value]) -> Result<Vec<Value>>),
     /// Runs a function that returns PostgreSQL 15's result where newer versions differ. If that function returns
@@ -72,6 +74,8 @@ enum Implementation {
     Called(fn(&Call<'_>, &[Value]) -> Result<Value>),
     /// A two-variable statistical aggregate, or one of its support functions.
     Regression,
+    /// `table_to_xml` or one of its kin, which run queries.
+    XmlMapping,
     /// A function that converts JSON to rows.
     JsonRows(Signature),
     /// Calls the rupg library after reserving memory for the estimated size of the result.
@@ -117,13 +121,16 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (super::conversion::CONVERT_TO, Implementation::Called(super::conversion::convert_to)),
     (super::conversion::CONVERT, Implementation::Called(super::conversion::convert)),
     (super::xpath::table::OID, Implementation::Set(super::xpath::table::rows)),
-    (2931, Implementation::Called(|_, arguments| super::xpath::values(arguments))),
-    (2932, Implementation::Called(|_, arguments| super::xpath::values(arguments))),
-    (2614, Implementation::Called(|_, arguments| super::xpath::exists(arguments))),
-    (3049, Implementation::Called(|_, arguments| super::xpath::exists(arguments))),
-    (3050, Implementation::Called(|_, arguments| super::xpath::exists(arguments))),
+    (2931, Implementation::Called(super::xpath::values)),
+    (2932, Implementation::Called(super::xpath::values)),
+    (2614, Implementation::Called(super::xpath::exists)),
+    (3049, Implementation::Called(super::xpath::exists)),
+    (3050, Implementation::Called(super::xpath::exists)),
+    // `pg_notification_queue_usage`: notifications are stored like rows, in no queue that could fill up.
+    (3296, Implementation::Called(|_, _| Ok(Value::Float8(0.0)))),
     (3715, Implementation::TextTokens),
     (3716, Implementation::TextTokens),
+    (super::float_moments::COMBINE, Implementation::Called(super::float_moments::combine)),
     (NUMBER_INPUT, Implementation::Called(pg15::number_input)),
     (1707, Implementation::Pg15(|arguments| pg15::rescaled(arguments, true))),
     (1709, Implementation::Pg15(|arguments| pg15::rescaled(arguments, false))),
@@ -132,7 +139,14 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (1181, Implementation::Called(|_, _| Ok(Value::Int4(0)))),
     (CURRENT_SCHEMA, Implementation::Called(|call, _| Ok(current_schema(call.session)))),
     (1403, Implementation::Called(current_schemas)),
-    (5028, Implementation::Called(in_hash_partition)),
+    (cast_marks::OPERAND_OID, Implementation::Called(|_, given| Ok(given.first().cloned().unwrap_or(Value::Null)))),
+    (cast_marks::RESULT_OID, Implementation::Called(|_, given| Ok(given.first().cloned().unwrap_or(Value::Null)))),
+    (partition_classes::SATISFIES, Implementation::Called(partition_classes::satisfies)),
+    (partition_classes::CHECKED, Implementation::Called(|call, given| partition_classes::checked(call, given, false))),
+    (
+        partition_classes::CHECKED_VARIADIC,
+        Implementation::Called(|call, given| partition_classes::checked(call, given, true)),
+    ),
     (320, Implementation::Pg15(pg15::width_bucket)),
     (2170, Implementation::Pg15(pg15::width_bucket)),
     (1738, Implementation::Pg15(pg15::power)),
@@ -151,6 +165,7 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (2031, Implementation::Pg15(pg15::check_finite)),
     (1618, Implementation::Pg15(pg15::check_finite)),
     (1624, Implementation::Pg15(pg15::check_finite)),
+    (super::statistics::MCV_LIST_ITEMS, Implementation::Set(super::statistics::mcv_list_items)),
     (3082, Implementation::Set(|_| Ok(extensions::available()))),
     (nested_domains::CHECK_FUNCTION, Implementation::Called(nested_domains::check)),
     (3035, Implementation::SessionSet(super::host::listening_channels)),
@@ -207,7 +222,9 @@ fn replacement(function: u32) -> Option<Implementation> {
     let own = FUNCTIONS.iter().find(|(oid, _)| *oid == function).map(|(_, run)| *run);
     own.or_else(|| FORMS.iter().find(|form| form.oid == function).map(|form| Implementation::JsonRows(*form)))
         .or_else(|| collations::runtime::body(function).map(Implementation::Called))
+        .or_else(|| matches!(function, 2923..=2930 | 2933..=2938).then_some(Implementation::XmlMapping))
         .or_else(|| ILIKE.contains(&function).then_some(Implementation::Caseless))
+        .or_else(|| record_functions::OIDS.contains(&function).then_some(Implementation::SessionRecords))
         .or_else(|| {
             (bivariate::AGGREGATES.contains(&function) || bivariate::has_state(function))
                 .then_some(Implementation::Regression)
@@ -266,7 +283,9 @@ pub const SESSIONS: &[&str] = &[
     "pg_current_xact_id*",
     "pg_database_size",
     "pg_describe_object",
+    "pg_event_trigger_table_rewrite_*",
     "pg_export_snapshot",
+    "pg_filenode_relation",
     "pg_function_is_visible",
     "pg_get_constraintdef",
     "pg_get_expr",
@@ -274,6 +293,7 @@ pub const SESSIONS: &[&str] = &[
     "pg_get_indexdef",
     "pg_get_partition_constraintdef",
     "pg_get_partkeydef",
+    "pg_get_replica_identity_index",
     "pg_get_ruledef",
     "pg_get_serial_sequence",
     "pg_get_statisticsobjdef*",
@@ -292,9 +312,13 @@ pub const SESSIONS: &[&str] = &[
     "pg_relation_*",
     "pg_reload_conf",
     "pg_sequence_last_value",
+    "pg_settings_get_flags",
     "pg_sleep*",
+    "pg_stat_clear_snapshot",
     "pg_stat_get_*",
+    "pg_stat_have_stats",
     "pg_stat_reset",
+    "pg_stat_reset_single_*",
     "pg_stat_statements_reset",
     "pg_statistics_obj_is_visible",
     "pg_table_*",
@@ -360,7 +384,7 @@ pub(crate) fn register() {
                 lang: HANDED_OUT,
                 name,
                 namespace,
-                ..*row
+                ..record_functions::signature(row)
             });
         }
         information_schema::rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
@@ -372,6 +396,8 @@ pub(crate) fn register() {
             json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT),
         ));
         builtin::add_system_proc(super::current_of::row(OWN_FUNCTIONS, HANDED_OUT));
+        cast_marks::rows(OWN_FUNCTIONS, HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
+        partition_classes::rows(HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
         super::column_size::stored_row(HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
         builtin::add_system_proc(ProcRow {
             oid: OWN_FUNCTIONS + MATCH_ARRAY,
@@ -412,6 +438,11 @@ fn replace_in_check(check: &mut Expr, domain: u32, names: &AnalyzerCatalog) {
 /// Redirects the calls of built-in functions in an expression to FlareDB's own versions, where it has them.
 pub(crate) fn replace_calls(expr: &mut Expr) {
     expr.each_mut(0, &mut |expr, _| {
+        while let ExprKind::Func(call) = &mut expr.kind
+            && [cast_marks::OPERAND_OID, cast_marks::RESULT_OID].contains(&call.oid.wrapping_sub(OWN_FUNCTIONS))
+        {
+            *expr = call.args.swap_remove(0);
+        }
         // FlareDB's version of `unnest` is needed only for an array of rows, which the rupg library's version fails to
         // expand into columns in FROM.
         let gives_rows = expr.ty == RECORD || builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
@@ -498,8 +529,15 @@ pub(crate) fn of_extension(function: u32) -> Option<&'static str> {
 /// Returns whether the function needs a session to run, rather than being a pure computation.
 pub(crate) fn asks(function: u32) -> bool {
     let run = replacement(original(function));
-    let is_asked = matches!(run, None | Some(Implementation::Session(_) | Implementation::SessionSet(_)))
-        && !information_schema::is_one(original(function));
+    let is_asked = matches!(
+        run,
+        None | Some(
+            Implementation::Session(_)
+                | Implementation::SessionSet(_)
+                | Implementation::SessionRecords
+                | Implementation::XmlMapping
+        )
+    ) && !information_schema::is_one(original(function));
     (is_own(function) && is_asked) || of_extension(function).is_some()
 }
 
@@ -515,10 +553,13 @@ pub(crate) fn call(
     }
     let oid = original(function);
     let (arguments, cases) = collations::of_call(function, arguments);
-    let is_c = cases == Cases::Ascii;
+    let is_c = cases == CharacterRules::Ascii;
     let call = &Call { args: call.args.get(..arguments.len()).unwrap_or(call.args), ..*call };
-    let arguments = if is_c { Cow::Borrowed(arguments) } else { regex_locale::arguments(oid, arguments)? };
+    let arguments = with_locale_pattern(oid, arguments, cases)?;
     let arguments = &*arguments;
+    if regex_locale::takes_pattern(oid) {
+        crate::parse::back_references::check(arguments)?;
+    }
     let kernel = |arguments: &[Value]| {
         rupg_func::kernel(oid).ok_or_else(|| Error::internal(format!("function {oid} has no body")))?(call, arguments)
     };
@@ -529,7 +570,9 @@ pub(crate) fn call(
     };
     let value = match replacement(oid) {
         Some(Implementation::Text(_) | Implementation::Caseless) if is_c => newer()?,
-        Some(Implementation::Text(_)) if let (Cases::Of(collator), [Value::Text(text)]) = (cases, arguments) => {
+        Some(Implementation::Text(_))
+            if let (CharacterRules::Of(collator), [Value::Text(text)]) = (cases, arguments) =>
+        {
             Value::Text(match oid {
                 LOWER => collator.lower(text)?,
                 UPPER => collator.upper(text)?,
@@ -542,6 +585,7 @@ pub(crate) fn call(
         Some(Implementation::Regex) => return unchanged(),
         Some(Implementation::Set(run)) => return run(arguments),
         Some(Implementation::SessionSet(run)) => return run(arguments, around.host),
+        Some(Implementation::SessionRecords) => return record_functions::call(oid, arguments, around.host),
         Some(Implementation::JsonRows(form)) => return json_rows::rows(form, call, arguments, around.env),
         Some(Implementation::Pg15(run)) => run(arguments)?.map_or_else(newer, Ok)?,
         Some(Implementation::Sized(estimate)) => {
@@ -572,8 +616,12 @@ fn value(function: u32, arguments: &[Value], around: &CallEnvironment<'_>) -> Re
             _ => Ok(Value::Null),
         },
         Implementation::Session(run) => run(arguments, around),
+        Implementation::XmlMapping => {
+            (around.map_to_xml)(builtin::proc_by_oid(original(function)).map_or("", |row| row.name))
+        }
         Implementation::Set(_)
         | Implementation::SessionSet(_)
+        | Implementation::SessionRecords
         | Implementation::Pg15(_)
         | Implementation::Amended(_)
         | Implementation::Caseless
@@ -588,43 +636,43 @@ fn value(function: u32, arguments: &[Value], around: &CallEnvironment<'_>) -> Re
     }
 }
 
-/// Implements `satisfies_hash_partition(parent, modulus, remainder, key …)`.
-fn in_hash_partition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let number = |at: usize| arguments.get(at).and_then(Value::as_i64).and_then(|number| u64::try_from(number).ok());
-    let (Some(modulus), Some(remainder)) = (number(1).filter(|modulus| *modulus > 0), number(2)) else {
-        return Ok(Value::Bool(false));
-    };
-    let key: Vec<(u32, Value)> = call.args.iter().copied().zip(arguments.iter().cloned()).skip(3).collect();
-    Ok(Value::Bool(partition_keys::hash(key)? % modulus == remainder))
+/// Returns the arguments of a function, with its regular expression, if any, adapted to the character classes of `rules`.
+fn with_locale_pattern(function: u32, arguments: &[Value], rules: CharacterRules) -> Result<Cow<'_, [Value]>> {
+    match rules {
+        CharacterRules::Ascii => Ok(Cow::Borrowed(arguments)),
+        CharacterRules::Of(collator) => regex_locale::pattern_arguments(function, arguments, collator.is_icu()),
+        CharacterRules::Unicode => regex_locale::arguments(function, arguments),
+    }
 }
 
 /// Lower-cases the operands of ILIKE, for the rupg library's version of it, which knows only ASCII letters.
-fn lowered(operands: &[Value], cases: Cases) -> Result<Vec<Value>> {
+fn lowered(operands: &[Value], cases: CharacterRules) -> Result<Vec<Value>> {
     let one = |value: &Value| match (value, cases) {
-        (Value::Text(text), Cases::Unicode) => Ok(Value::Text(text.chars().map(text_search::lower).collect())),
-        (Value::Text(text), Cases::Of(collator)) => collator.lower(text).map(Value::Text),
+        (Value::Text(text), CharacterRules::Unicode) => Ok(Value::Text(text.chars().map(text_search::lower).collect())),
+        (Value::Text(text), CharacterRules::Of(collator)) => collator.lower(text).map(Value::Text),
         _ => Ok(value.clone()),
     };
     operands.iter().map(one).collect()
 }
 
-/// Returns the schemas of the search path, without the session's temporary schema if that comes first.
-fn said_schemas(call: &Call<'_>) -> Vec<String> {
-    call.session.schemas().into_iter().skip_while(|schema| schema.starts_with("pg_temp_")).collect()
+/// Returns the schemas that the search path names, without the implicit temporary schema at its start.
+fn explicit_schemas(session: &dyn rupg_func::Session) -> Vec<String> {
+    let mut schemas = session.schemas();
+    schemas.split_off(usize::from(schemas.first().is_some_and(|schema| schema.starts_with("pg_temp_"))))
 }
 
-/// Implements `current_schema`: returns the first schema of the search path that is not temporary, or NULL.
+/// Implements `current_schema`: returns the first schema that the search path names, or NULL.
 pub(crate) fn current_schema(session: &dyn rupg_func::Session) -> Value {
-    session.schemas().into_iter().find(|schema| !schema.starts_with("pg_temp_")).map_or(Value::Null, Value::Text)
+    explicit_schemas(session).into_iter().next().map_or(Value::Null, Value::Text)
 }
 
 fn current_schemas(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (mut schemas, said) = (call.session.schemas(), said_schemas(call));
-    let implicit = schemas.len() - said.len();
-    if arguments.first() != Some(&Value::Bool(true)) {
-        schemas = said;
-    } else if !schemas.iter().any(|schema| schema == "pg_catalog") {
-        schemas.insert(implicit, "pg_catalog".to_owned());
+    let mut schemas = explicit_schemas(call.session);
+    if arguments.first() == Some(&Value::Bool(true)) {
+        let temporary = call.session.schemas().into_iter().take(1).filter(|schema| schema.starts_with("pg_temp_"));
+        let implicit = temporary.chain(["pg_catalog".to_owned()]).filter(|schema| !schemas.contains(schema));
+        let implicit = Vec::from_iter(implicit);
+        schemas.splice(0..0, implicit);
     }
     Ok(Value::Array(Box::new(Array::one(schemas.into_iter().map(|schema| Some(Value::Text(schema))).collect()))))
 }
@@ -658,7 +706,7 @@ fn elements(arguments: &[Value]) -> Result<Vec<Value>> {
 
 /// Evaluates `text op ANY (patterns)` or `text op ALL (patterns)`. The arguments are the text, the pattern array, the
 /// oid of the operator's function, and a flag that is true for ANY.
-fn match_array(call: &Call<'_>, arguments: &[Value], cases: Cases) -> Result<Value> {
+fn match_array(call: &Call<'_>, arguments: &[Value], cases: CharacterRules) -> Result<Value> {
     let [text, Value::Array(patterns), Value::Oid(function), Value::Bool(any)] = arguments else {
         return Ok(Value::Null);
     };
@@ -669,9 +717,12 @@ fn match_array(call: &Call<'_>, arguments: &[Value], cases: Cases) -> Result<Val
             result = Value::Null;
             continue;
         };
-        let (pair, is_c) = ([text.clone(), pattern.clone()], cases == Cases::Ascii);
+        let pair = [text.clone(), pattern.clone()];
         let pair = if ILIKE.contains(function) { lowered(&pair, cases)? } else { pair.into() };
-        let pair = if is_c { Cow::Borrowed(&pair[..]) } else { regex_locale::arguments(*function, &pair)? };
+        let pair = with_locale_pattern(*function, &pair, cases)?;
+        if regex_locale::takes_pattern(*function) {
+            crate::parse::back_references::check(&pair)?;
+        }
         if kernel(call, &pair)? == Value::Bool(*any) {
             return Ok(Value::Bool(*any));
         }
@@ -681,11 +732,7 @@ fn match_array(call: &Call<'_>, arguments: &[Value], cases: Cases) -> Result<Val
 
 /// Upper-cases a letter like `towupper`, which always returns one character: ß is unchanged.
 fn upper(letter: char) -> char {
-    let mut upper = letter.to_uppercase();
-    match (upper.next(), upper.next()) {
-        (Some(one), None) => one,
-        _ => letter,
-    }
+    crate::collation::LetterRules::Unicode.upper(letter)
 }
 
 fn capitalized(text: &str) -> String {
@@ -706,6 +753,8 @@ pub(crate) struct CallEnvironment<'a> {
     pub names: Option<&'a AnalyzerCatalog>,
     /// The interface to the session that runs the statement.
     pub host: &'a dyn Host,
+    /// Runs the function with this name, `table_to_xml` or one of its kin, on the arguments of the call.
+    pub map_to_xml: &'a dyn Fn(&str) -> Result<Value>,
 }
 
 impl CallEnvironment<'_> {

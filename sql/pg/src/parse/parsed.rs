@@ -146,6 +146,12 @@ impl ParsedStatement {
         }
     }
 
+    /// Returns the new label of ALTER TYPE … ADD VALUE.
+    pub fn added_label(&self) -> Option<&str> {
+        let Node::AlterEnumStmt(alter) = &self.node else { return None };
+        alter.newVal.as_deref().filter(|_| alter.oldVal.is_none())
+    }
+
     /// Returns whether the statement is CREATE OR REPLACE.
     pub fn replaces(&self) -> bool {
         match &self.node {
@@ -165,6 +171,11 @@ impl ParsedStatement {
             Node::RuleStmt(create) => create.relation.as_deref().map(table_name),
             _ => None,
         }
+    }
+
+    /// Returns true for the CREATE of a row-level trigger with a transition table.
+    pub fn has_row_transition_table(&self) -> bool {
+        matches!(&self.node, Node::CreateTrigStmt(create) if create.row && !create.transitionRels.is_empty())
     }
 
     /// The relation that CREATE OR REPLACE VIEW or an ALTER names.

@@ -10,6 +10,7 @@ mod plpgsql;
 mod sql;
 mod stack;
 pub mod triggers;
+mod xml_mapping;
 
 use std::sync::Arc;
 
@@ -19,12 +20,13 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_types::Value;
 
 pub use cache::clear_function_cache;
-pub use stack::{CALL_STACK_BYTES, user_function_calls};
+pub use stack::{CALL_STACK_BYTES, is_in_user_function, user_function_calls};
 
 use self::{frame::Frame, stack::StackGuard};
 use crate::{
     AnalyzerCatalog, CallScope, Host, Rows, SessionSnapshot,
     compat::{call_types, column_definitions, pg15},
+    ddl::DdlEvent,
     extensions,
     functions::trigger_functions::TriggerCall,
     oids::{INLINE_CODE, PLPGSQL, SQL, object_of},
@@ -36,6 +38,14 @@ impl<'a> Runtime<'a> {
     /// Creates the runtime for a statement or a stored expression that was analysed with `names`.
     pub fn new(facts: &'a SessionSnapshot, names: &Arc<AnalyzerCatalog>, host: &'a dyn Host) -> Self {
         Runtime::running(facts, names, host).calling(&UserFunctions)
+    }
+
+    /// Runs the function with this oid as an event trigger of the command `tag`. Fails if the function does.
+    pub fn call_event_trigger(&self, function: u32, event: DdlEvent, tag: &str) -> Result<()> {
+        let function = definition(self, function)?;
+        let scope = self.call_scope().of_function(function.volatile == b'v', false);
+        let call = || plpgsql::event_trigger(&Frame::new(self, &scope, None)?, function, [event.name(), tag]);
+        with_settings(self, function, call).map_err(pg15::worded)
     }
 
     /// Creates a runtime for handling values of one type outside a statement.
@@ -122,7 +132,11 @@ impl Functions for UserFunctions {
         let scope = runtime.call_scope().of_function(false, false);
         let result = StackGuard::run(|| Frame::new(runtime, &scope, Some(text))?.run_parsed(query));
         runtime.activate();
-        result
+        result.map(|(columns, rows)| (columns.iter().map(|column| column.oid).collect(), rows))
+    }
+
+    fn map_to_xml(&self, runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Result<Value> {
+        xml_mapping::call(runtime, name, arguments)
     }
 }
 
@@ -166,9 +180,8 @@ fn in_frame<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce(&Fr
     let is_code = is_code(function);
     let may_commit = is_code || (function.kind == b'p' && function.lang != SQL);
     let scope = runtime.call_scope().of_function(may_commit || function.volatile == b'v', may_commit);
-    let result = with_settings(runtime, function, || {
-        body(&Frame::new(runtime, &scope, is_code.then_some(function.src.as_str()))?)
-    });
+    let result =
+        run_call(runtime, function, || body(&Frame::new(runtime, &scope, is_code.then_some(function.src.as_str()))?));
     // Without a session the analyser knows no tables, so "relation does not exist" would be misleading.
     result.map_err(|error| match error.state() == SqlState::UNDEFINED_TABLE && host.statements().is_none() {
         true => not_yet("a function that uses a table or a sequence in a constraint, an index or ALTER TABLE"),
@@ -183,7 +196,18 @@ pub(crate) fn call_trigger(
     scope: &CallScope,
     call: TriggerCall<'_>,
 ) -> Result<Option<Vec<Value>>> {
-    with_settings(runtime, function, || plpgsql::trigger(&Frame::new(runtime, scope, None)?, function, call))
+    run_call(runtime, function, || plpgsql::trigger(&Frame::new(runtime, scope, None)?, function, call))
+}
+
+/// Runs the `body` of one call with the function's settings, and counts the call if `track_functions` says so.
+#[inline]
+fn run_call<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce() -> Result<T>) -> Result<T> {
+    let is_tracked = runtime.host().begin_tracked_call(function.lang == SQL);
+    let result = with_settings(runtime, function, body);
+    if is_tracked {
+        runtime.host().end_tracked_call((result.is_ok() && !is_code(function)).then_some(function.oid));
+    }
+    result
 }
 
 /// Runs `body` with the function's SET clauses applied, and as the function's owner if it is SECURITY DEFINER. Fails

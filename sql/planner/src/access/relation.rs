@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use catalog::{Table, error::SqlResult};
+use catalog::{CatalogSnapshot, Table, error::SqlResult};
 use pg::{eval::SortOrder, tree::Expr};
 use table::statistics::TableStatistics;
 
@@ -15,6 +15,8 @@ use crate::{
 pub trait AccessCatalog {
     /// Returns the relations, types and functions that the SQL analyser resolved for this statement.
     fn names(&self) -> &pg::AnalyzerCatalog;
+    /// Returns the catalog that the statement was analysed against.
+    fn snapshot(&self) -> &CatalogSnapshot;
     /// Returns the context for evaluating expressions during planning, for example on a table's sampled rows.
     fn runtime(&self) -> &pg::Runtime<'_>;
     /// Returns the partition or inheritance child with this OID.
@@ -63,6 +65,8 @@ pub struct PathGoal {
     pub rows: Option<f64>,
     /// Set if the first key of `order` is a distance that a vector index may deliver in approximate order.
     pub distance: Option<DistanceKey>,
+    /// Whether the consumer's results may depend on the order of rows that `order` leaves open, as a window's do.
+    pub observes_ties: bool,
 }
 
 /// A plan for a relation (an access path), chosen for the sort order and row count that a [`PathGoal`] asks for.

@@ -2,7 +2,6 @@
 
 use pg::{
     aggregate::AggregateCall,
-    tree::{Expr, ExprKind},
     window::{WindowCall, WindowFrame},
 };
 
@@ -13,7 +12,7 @@ use super::{
 };
 use crate::{
     cost,
-    expression::Assignments,
+    expression::{Assignments, sorts_rows},
     logical::{Block, Grouping, WindowClause},
     plan::{Aggregate, Node, NodeKind, Window},
     state::PlannerState,
@@ -37,20 +36,16 @@ pub(super) fn aggregate(state: &mut PlannerState, input: Stream, block: &Block, 
     per_row += if is_sorted { 0.0 } else { cost::HASH_BUILD };
     let estimate = match sets {
         Some(all) => {
-            let rows = all.sets.iter().map(|set| group_count(state, set.iter().map(|at| &keys[*at]), below.rows));
+            let rows = all.sets.iter().map(|set| group_count(state, set.iter().map(|at| &keys[*at]), &input.node));
             cost::blocking(below, per_row * all.sets.len() as f64, rows.sum())
         }
-        None if is_sorted && !keys.is_empty() => cost::per_row(below, per_row, group_count(state, keys, below.rows)),
-        None => cost::blocking(below, per_row, group_count(state, keys, below.rows)),
+        None if is_sorted && !keys.is_empty() => cost::per_row(below, per_row, group_count(state, keys, &input.node)),
+        None => cost::blocking(below, per_row, group_count(state, keys, &input.node)),
     };
     let calls = grouping.calls.iter().map(|(column, call)| (*column, AggregateCall::new(call.clone()))).collect();
     let aggregate = Aggregate { input: input.node, keys: keys.clone(), is_sorted, calls, grouping_sets: sets.clone() };
     let order = input.order.into_iter().take_while(|key| is_sorted && keys.contains(key)).collect();
     Stream { node: Node::new(NodeKind::Aggregate(aggregate), estimate), order }
-}
-
-fn sorts_rows(call: &Expr) -> bool {
-    matches!(&call.kind, ExprKind::Agg(call) if !call.order.is_empty() || !call.distinct.is_empty())
 }
 
 fn calls_cost(state: &PlannerState, calls: &Assignments) -> f64 {

@@ -113,12 +113,7 @@ pub(super) fn set_deferral(pending: &mut PendingDdl, table: &Table, name: &str, 
     };
     let key = match table.foreign_keys.iter().find(|key| key.name == name) {
         Some(key) if pending.catalog.inherited_key(table, key).is_none() => key,
-        Some(_) => {
-            return refused(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "is derived from a constraint of its partitioned table",
-            );
-        }
+        Some(key) => return Err(foreign_key::not_alterable((table, name), pending.catalog.declared_key(table, key))),
         None if table.has_constraint(name) => {
             return refused(SqlState::WRONG_OBJECT_TYPE, "is not a foreign key constraint");
         }
@@ -186,5 +181,18 @@ pub(super) fn switch_triggers(
         new.family.keys_disabled = verb == "DISABLE";
         pending.put(Arc::new(new));
     }
+    Ok(())
+}
+
+/// Runs ENABLE or DISABLE RULE. `state` is the rule's new `ev_enabled`. Fails with 42704 for an unknown rule.
+pub(super) fn switch_rule(pending: &mut PendingDdl, table: &Table, name: &str, state: char) -> SqlResult<()> {
+    let is_it = |own: &&Object| own.kind == ObjectKind::Rule && own.rule_of == Some(table.id) && own.name == name;
+    let Some(rule) = pending.catalog.users_of(table.id).find(is_it).map(|rule| rule.id) else {
+        let message = format!("rule \"{name}\" for relation \"{}\" does not exist", table.name);
+        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+    };
+    let mut new = foreign_key::next(table);
+    new.annotate(catalog::annotation::AnnotationKind::RuleState, rule, (state != 'O').then(|| state.to_string()));
+    pending.put(Arc::new(new));
     Ok(())
 }

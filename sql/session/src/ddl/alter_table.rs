@@ -96,6 +96,9 @@ pub fn is_of_view(catalog: &CatalogSnapshot, alter: &AlterTable) -> bool {
 /// Returns whether PostgreSQL accepts the subcommand for a relation of this class.
 fn applies_to(action: &AlterAction, class: Class) -> bool {
     match action {
+        AlterAction::Hint(
+            Hint::ColumnParameters(..) | Hint::Storage(..) | Hint::Cluster(_) | Hint::ReplicaIdentity(..),
+        ) => class != Class::Index,
         AlterAction::Rename(_) | AlterAction::Owner(_) | AlterAction::Hint(_) => true,
         AlterAction::SetSchema(_) => class != Class::Index,
         AlterAction::RenameColumn { .. } => class != Class::Sequence,
@@ -169,7 +172,7 @@ fn change_other(
     match (action, table(&catalog, alter), catalog.resolve_sequence(found.schema.as_deref(), &found.name)) {
         (AlterAction::Rename(name), Some(table), _) => alter::rename_relation(pending, table, &found.name, name)
             .and_then(|()| super::object::follow(pending, table)),
-        (AlterAction::AttachIndex(other), ..) => super::partition_index::attach(&catalog, &alter.name, other),
+        (AlterAction::AttachIndex(other), ..) => super::partition_index::attach(pending, &alter.name, other),
         (AlterAction::Hint(said), Some(table), _) => {
             let mut new = foreign_key::next(table);
             hint::alter(&mut new, &found.name, said).map(|()| pending.put(Arc::new(new)))
@@ -204,6 +207,11 @@ async fn run_passes(
     while let Some((pass, action)) = passes.iter_mut().find_map(|(pass, queue)| Some((*pass, queue.pop_front()?))) {
         let table = Arc::clone(pending.catalog.by_id(table.id).unwrap_or(table));
         super::detach::check_alterable(&pending.catalog, &table, &action)?;
+        check_target(&pending.catalog, &table, &action)?;
+        super::partition_constraint::check_alterable(&pending.catalog, &table, &action)?;
+        if altering.only && matches!(action, AlterAction::RenameColumn { .. }) {
+            inheritance::check_only(&pending.catalog, &table, &action)?;
+        }
         inheritance::check(&pending.catalog, &table, &action)?;
         super::typed_table::check_alterable(&pending.catalog, &table, &action)?;
         if let Some(notice) = skipped_column(&table, &action)? {
@@ -228,6 +236,26 @@ async fn run_passes(
     Ok(notices)
 }
 
+/// Fails with 0A000 for a subcommand that names a system column or an internal trigger.
+fn check_target(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) -> SqlResult<()> {
+    let (verb, name) = match action {
+        AlterAction::DropColumn { name, .. } => ("drop", name),
+        AlterAction::AlterColumn(name, _) => ("alter", name),
+        AlterAction::RenameColumn { old, .. } => ("rename", old),
+        AlterAction::SwitchTriggers(pg::ddl::TriggerSelection::Named(name), _)
+            if catalog::system::internal_triggers::of(catalog, table).iter().any(|own| own.name() == *name) =>
+        {
+            return Err(SqlError::unsupported("ENABLE or DISABLE of one internal trigger")
+                .with_hint("DISABLE TRIGGER ALL turns off all foreign keys of the table."));
+        }
+        _ => return Ok(()),
+    };
+    match super::column::is_system(name) {
+        true => Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot {verb} system column \"{name}\""))),
+        false => Ok(()),
+    }
+}
+
 /// If ADD COLUMN names an existing column, returns the notice for IF NOT EXISTS, or fails with 42701 without it.
 fn skipped_column(table: &Table, action: &AlterAction) -> SqlResult<Option<SqlError>> {
     let AlterAction::AddColumn { column, if_not_exists, .. } = action else { return Ok(None) };
@@ -247,6 +275,9 @@ async fn change_with_children(
     table: &Table,
     action: &AlterAction,
 ) -> SqlResult<Vec<SqlError>> {
+    if let Some(notice) = inheritance::merge_local(pending, table, action)? {
+        return Ok(vec![notice]);
+    }
     if altering.only {
         inheritance::check_only(&pending.catalog, table, action)?;
         inheritance::leave_to_children(pending, table, action);
@@ -258,12 +289,17 @@ async fn change_with_children(
     if !table.family.has_others_rows() || !action.recurses() {
         return Ok(notices);
     }
-    let below: Vec<u32> = pending.catalog.descendants(table.id).iter().skip(1).map(|heir| heir.id).collect();
-    for heir in below.into_iter().filter(|_| !altering.only) {
+    if matches!(action, AlterAction::AddConstraint { constraint: Constraint::Key(_), .. }) {
+        let place = DdlScope { gateway: altering.gateway, transaction: altering.transaction, facts: altering.facts };
+        super::partition_index::extend(place, pending, table, altering.only).await?;
+    }
+    let members: Vec<u32> = pending.catalog.descendants(table.id).iter().map(|member| member.id).collect();
+    let below = if altering.only { Vec::new() } else { Vec::from_iter(members.iter().skip(1).copied()) };
+    for heir in below {
         let (now, heir) = (pending.catalog.by_id(table.id).cloned(), pending.catalog.by_id(heir).cloned());
         let (Some(now), Some(heir)) = (now, heir) else { continue };
         super::inherited_constraints::check_added(&pending.catalog, &heir, (table, &now))?;
-        notices.extend(inheritance::merge(pending, &before, action, &heir));
+        notices.extend(inheritance::merge(pending, (&*before, &members[..]), action, &heir));
         if let Some(action) = inheritance::followed(&pending.catalog, action, (table, &now), &heir)? {
             notices.extend(Box::pin(altering.change(pending, &heir, &action)).await?);
         }

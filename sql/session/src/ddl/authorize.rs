@@ -48,6 +48,9 @@ pub fn statement(catalog: &CatalogSnapshot, statement: &Ddl) -> SqlResult<()> {
                 .iter()
                 .flat_map(|column| &column.type_name)
                 .try_for_each(|name| column_type(catalog, name))?;
+            let named =
+                |name: &RelationName| TypeName::Named { name: name.clone(), modifiers: Vec::new(), is_array: false };
+            create.of_type.iter().try_for_each(|name| column_type(catalog, &named(name)))?;
             references(catalog, &create.constraints)
         }
         Ddl::CreateIndex(create) => owner(catalog, Class::Table, &create.table),
@@ -146,6 +149,9 @@ pub fn definition(
         return Ok(());
     }
     if let Some(made) = &defined.made {
+        if let Some(schema) = names.multirange_schema(id).filter(|schema| *schema != made.schema) {
+            catalog.check(&catalog.securable_schema(schema)?, acl::CREATE)?;
+        }
         return parts(catalog, made, (id, names));
     }
     for object in defined.changed.iter().filter_map(|id| catalog.object(*id)) {
@@ -178,6 +184,7 @@ fn parts(catalog: &CatalogSnapshot, object: &pg::Object, (id, names): (u32, &pg:
         ObjectKind::Statistics | ObjectKind::TextSearchConfiguration | ObjectKind::TextSearchDictionary => {}
         ObjectKind::Rule => catalog.check_owner(&relation()?)?,
         ObjectKind::Collation => {}
+        ObjectKind::OperatorClass | ObjectKind::OperatorFamily => return Ok(()),
         ObjectKind::Function => {
             names.check_trusted(id)?;
             names

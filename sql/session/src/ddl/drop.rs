@@ -14,17 +14,18 @@ use catalog::{
     descriptor::PUBLIC_SCHEMA,
     error::{Severity, SqlError, SqlResult, SqlState},
     protection::Protection,
-    system::oids,
+    system::{object_address, oids},
 };
 use pg::{
     ObjectKind, TableName,
+    ddl::DropOfNothing,
     dependencies::{PG_CONSTRAINT, PG_OPERATOR},
     oids::object_of,
 };
 
 use super::{
     PendingDdl, alter, constraint::DdlTransaction, domain, expression_index, extension, foreign_key, index, object,
-    partition, primary_key,
+    operator_class, partition, primary_key,
 };
 use crate::gateway::Gateway;
 
@@ -35,6 +36,8 @@ pub struct Request {
     pub named: Vec<Address>,
     /// Whether the statement says CASCADE, so that dependent objects are dropped too.
     pub cascade: bool,
+    /// Whether the statement is DROP INDEX CONCURRENTLY.
+    pub concurrently: bool,
     /// A "skipping" notice for each name that IF EXISTS did not find.
     pub skipped: Vec<SqlError>,
 }
@@ -44,11 +47,18 @@ impl Request {
     pub fn read(catalog: &CatalogSnapshot, sql: &str) -> SqlResult<Self> {
         let parsed = object::parsed(sql)?;
         let said = parsed.dropping().ok_or_else(|| SqlError::unsupported("this form of DROP"))?;
-        let mut request = Request { cascade: said.cascade, ..Request::default() };
+        let mut request = Request { cascade: said.cascade, concurrently: said.concurrently, ..Request::default() };
         if let Some(pg::extensions::Statement::Drop { names, .. }) = pg::extensions::Statement::of(&parsed)? {
             for name in names {
                 let found = extension::resolve(catalog, &name).and_then(|(found, _)| catalog.addresses(found.id));
                 request.add(found, said.if_exists)?;
+            }
+        } else if let Some((class, names)) = &said.unqualified {
+            for name in names {
+                request.add(
+                    catalog.unqualified(*class, name).and_then(|found| catalog.addresses(found.id)),
+                    said.if_exists,
+                )?;
             }
         } else if let Some((class, names)) = &said.relations {
             if said.concurrently {
@@ -74,7 +84,7 @@ impl Request {
     pub(super) fn add(&mut self, found: SqlResult<Vec<Address>>, if_exists: bool) -> SqlResult<()> {
         match found {
             Ok(found) => self.named.extend(found),
-            Err(error) if if_exists && error.message.ends_with("does not exist") => {
+            Err(error) if if_exists && is_missing(&error) => {
                 self.skipped.push(SqlError::notice(
                     Severity::Notice,
                     SqlState::SUCCESS,
@@ -85,6 +95,51 @@ impl Request {
         }
         Ok(())
     }
+}
+
+/// Returns true for the error that an object or its schema does not exist.
+fn is_missing(error: &SqlError) -> bool {
+    use SqlState as S;
+    [S::UNDEFINED_OBJECT, S::UNDEFINED_TABLE, S::UNDEFINED_COLUMN, S::INVALID_SCHEMA_NAME].contains(&error.sqlstate)
+}
+
+/// Runs the DROP of a kind of object that users cannot create, and returns the notices of IF EXISTS. Fails with 0A000
+/// for a built-in object.
+pub fn of_nothing(catalog: &Arc<CatalogSnapshot>, statement: &DropOfNothing) -> SqlResult<Vec<SqlError>> {
+    let mut request = Request::default();
+    for object in &statement.objects {
+        let found = match (object.kind.as_str(), object.names.split_last()) {
+            ("foreign table", Some((name, above))) => foreign_table(catalog, &(above.last().cloned(), name.clone())),
+            (kind, _) => match object_address::resolve(catalog, object) {
+                Ok(_) if kind == "role" => continue,
+                Ok(_) => Err(SqlError::unsupported(format!("{} of a built-in object", statement.tag))),
+                Err(error) => Err(error),
+            },
+        };
+        request.add(found, statement.if_exists)?;
+        if object.kind == "role" {
+            break;
+        }
+    }
+    Ok(request.skipped)
+}
+
+/// Fails with the error for the name of a foreign table, of which there are none.
+fn foreign_table(catalog: &CatalogSnapshot, name: &TableName) -> SqlResult<Vec<Address>> {
+    name.0.iter().try_for_each(|schema| catalog.securable_schema(schema).map(|_| ()))?;
+    Err(match catalog.securable_relation(name) {
+        Ok(found) => wrong_kind(&found, "a foreign table"),
+        Err(_) => SqlError::new(SqlState::UNDEFINED_OBJECT, format!("foreign table \"{}\" does not exist", name.1)),
+    })
+}
+
+fn with_article(class: Class) -> String {
+    format!("{} {}", if class == Class::Index { "an" } else { "a" }, class.noun())
+}
+
+fn wrong_kind(found: &Securable, wanted: &str) -> SqlError {
+    let hint = format!("Use DROP {} to remove {}.", found.class.noun().to_uppercase(), with_article(found.class));
+    SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {wanted}", found.name)).with_hint(hint)
 }
 
 /// Resolves the name of a relation of this class. Fails with 3F000 for an unknown schema, 42P01 or (for an index) 42704
@@ -101,11 +156,8 @@ fn relation(catalog: &CatalogSnapshot, class: Class, name: &TableName) -> SqlRes
         let state = if class == Class::Index { SqlState::UNDEFINED_OBJECT } else { SqlState::UNDEFINED_TABLE };
         Err(SqlError::new(state, format!("{} \"{}\" does not exist", class.noun(), name.1)))
     })?;
-    let one = |class: Class| format!("{} {}", if class == Class::Index { "an" } else { "a" }, class.noun());
     if found.class != class {
-        let hint = format!("Use DROP {} to remove {}.", found.class.noun().to_uppercase(), one(found.class));
-        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {}", found.name, one(class)))
-            .with_hint(hint));
+        return Err(wrong_kind(&found, &with_article(class)));
     }
     if found.is_builtin() {
         return Err(denied(format!("permission denied: \"{}\" is a system catalog", found.name)));
@@ -130,10 +182,15 @@ pub async fn run(
     request: Request,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<Vec<SqlError>> {
+    if request.concurrently && !transaction.single {
+        let message = "DROP INDEX CONCURRENTLY cannot run inside a transaction block";
+        return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+    }
     let before = Arc::clone(&pending.catalog);
     let closure = DropClosure::of(&before, &request.named)?;
     let notices = request.skipped.into_iter().chain(closure.report(request.cascade)?).collect();
-    let is_part = |address: Address| address.column != 0 || address.class == PG_CONSTRAINT;
+    let is_part =
+        |address: Address| address.column != 0 || address.class == PG_CONSTRAINT || address.is_family_member();
     let whole =
         BTreeSet::from_iter(closure.addresses().filter(|own| !is_part(*own)).filter_map(|own| object_of(own.oid)));
     let (mut steps, mut narrowed) = (Vec::new(), BTreeSet::new());
@@ -151,6 +208,7 @@ pub async fn run(
                 continue;
             }
             Entity::Object(object) if is_part(address) && whole.contains(&object.id) => continue,
+            Entity::Object(_) if address.is_family_member() => continue,
             Entity::Column(table, _) => {
                 narrowed.insert(table.id);
                 (Step::Columns, place)
@@ -168,9 +226,12 @@ pub async fn run(
         steps.push((step, address));
     }
     steps.sort();
+    let parts = closure.addresses().filter(|own| object_of(own.oid).is_some_and(|id| !whole.contains(&id)));
+    let families = operator_class::remove_members(pending, parts)?;
     for (_, address) in &steps {
         remove(gateway, pending, *address, transaction).await?;
     }
+    operator_class::check_partition_keys(&pending.catalog, &families)?;
     let reshaped =
         steps.iter().filter(|(_, address)| address.column != 0).filter_map(|(_, address)| object_of(address.oid));
     if let Some((table, at)) = reshaped.flat_map(|id| domain::columns(&pending.catalog, id)).next() {
@@ -188,8 +249,8 @@ pub async fn run(
 }
 
 fn is_needed_by_tables(object: &Object) -> bool {
-    use ObjectKind::{Collation, Extension, Function, Operator, OperatorClass, Type};
-    matches!(object.kind, Type | Function | Operator | OperatorClass | Extension | Collation)
+    use ObjectKind::{Collation, Extension, Function, Operator, Type};
+    object.kind.is_class_or_family() || matches!(object.kind, Type | Function | Operator | Extension | Collation)
 }
 
 /// Removes one entity. Its dependents are already removed, or will be later in the same statement.

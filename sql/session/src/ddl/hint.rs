@@ -6,7 +6,7 @@ use catalog::{
     annotation::{AnnotationKind, WHOLE},
     descriptor::{ExpressionIndex, HASH_SHARDS, MAX_HASH_SHARDS},
     error::{SqlError, SqlResult, SqlState},
-    system::{indexes, oids, opclasses},
+    system::{indexes, oids},
 };
 use pg::ddl::{CreateIndex, Hint, Parameter};
 
@@ -22,9 +22,11 @@ fn invalid(message: String) -> SqlError {
 /// Sets and resets storage parameters of the table or of an index, among them those of [placement](catalog::placement).
 /// Fails with 22023 for an unknown parameter or an invalid value.
 pub fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]) -> SqlResult<()> {
-    let mut hints = Vec::new();
+    let (mut hints, mut of_toast) = (Vec::new(), Vec::new());
     for (name, value) in said {
-        if !(part == WHOLE && table.set_placement(name, value.as_deref())?) {
+        if let Some(name) = name.strip_prefix("toast.").filter(|_| part == WHOLE) {
+            of_toast.push((name.to_owned(), value.clone()));
+        } else if !(part == WHOLE && table.set_placement(name, value.as_deref())?) {
             hints.push((name.clone(), value.clone()));
         }
     }
@@ -34,6 +36,12 @@ pub fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "tables declared WITH OIDS are not supported"));
     }
     hints.retain(|(name, _)| name != "oids");
+    let known = Vec::from_iter(TABLE.iter().copied().filter(|(name, _)| storage_parameters::is_of_toast(name)));
+    storage_parameters::check(&of_toast, &known)?;
+    // As in PostgreSQL, a table without a TOAST table forgets these parameters.
+    if !of_toast.is_empty() && catalog::toast::ToastTable::of(table).is_some() {
+        update_list(table, (AnnotationKind::ToastParameters, WHOLE), &of_toast, TABLE)?;
+    }
     update_list(table, (AnnotationKind::Parameters, part), &hints, if part == WHOLE { TABLE } else { BTREE })
 }
 
@@ -65,6 +73,7 @@ pub fn set_compression(table: &mut TableDescriptor, at: usize, method: Option<St
 pub fn of_primary_key(table: &mut TableDescriptor, included: &[u32], hints: &[String]) {
     table.annotate_list(AnnotationKind::KeyIncluded, WHOLE, &Vec::from_iter(included.iter().map(u32::to_string)));
     table.annotate_list(AnnotationKind::KeyParameters, WHOLE, hints);
+    table.annotate(AnnotationKind::IndexColumnNames, WHOLE, None);
 }
 
 /// Splits an index's WITH clause into the number of hash shards (0 for none) and the other parameters. Fails with 22023
@@ -93,8 +102,7 @@ pub fn of_constraint(said: &[Parameter]) -> SqlResult<(u8, Vec<String>)> {
 /// Applies SET and RESET of storage parameters to a list of `name=value` strings.
 fn with_parameters(mut all: Vec<String>, said: &[Parameter], known: Definitions) -> SqlResult<Vec<String>> {
     storage_parameters::check(said, known)?;
-    // FlareDB has no TOAST tables, to which the parameters with that prefix would belong.
-    for (name, value) in said.iter().filter(|(name, _)| !name.starts_with("toast.")) {
+    for (name, value) in said {
         all.retain(|own| own.split('=').next() != Some(name));
         all.extend(value.as_ref().map(|value| format!("{name}={}", value.trim())));
     }
@@ -138,14 +146,31 @@ fn check_replica_identity(table: &TableDescriptor, name: &str) -> SqlResult<()> 
     }
 }
 
+/// Fails with 42704 for an unknown index, and with 0A000 unless the index `name` orders all rows of the table.
+pub fn check_clusterable(table: &TableDescriptor, name: &str) -> SqlResult<()> {
+    let Some(id) = table.index_id(name) else {
+        let message = format!("index \"{name}\" for table \"{}\" does not exist", table.name);
+        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+    };
+    let message = match table.expression_indexes.iter().find(|index| index.id == id) {
+        Some(index) if !matches!(index.method(), "btree" | "gist") => {
+            format!("cannot cluster on index \"{name}\" because access method does not support clustering")
+        }
+        Some(index) if index.predicate.is_some() => format!("cannot cluster on partial index \"{name}\""),
+        _ if !table.is_valid_index(id) => format!("cannot cluster on invalid index \"{name}\""),
+        _ => return Ok(()),
+    };
+    Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+}
+
 /// Returns whether the column is a key of the index of REPLICA IDENTITY USING INDEX.
 pub fn is_in_replica_identity(table: &TableDescriptor, column: &str) -> bool {
     let chosen = table.annotation(AnnotationKind::ReplicaIdentity, WHOLE).and_then(|oid| oid.parse::<u32>().ok());
     indexes::of(table).any(|index| Some(index.oid) == chosen && index.key_names().any(|key| key == column))
 }
 
-/// Checks ALTER INDEX … ALTER COLUMN `number` SET STATISTICS, which only an expression accepts.
-fn check_index_statistics(table: &TableDescriptor, name: &str, number: i16) -> SqlResult<()> {
+/// Runs ALTER INDEX … ALTER COLUMN `number` SET STATISTICS, which only an expression accepts.
+fn set_index_statistics(table: &mut TableDescriptor, name: &str, number: i16, target: i32) -> SqlResult<()> {
     let refuse = |message: String| SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message);
     let index = indexes::of(table).find(|index| index.name == name);
     let index = index.ok_or_else(|| refuse("cannot refer to non-index column by number".to_owned()))?;
@@ -157,10 +182,15 @@ fn check_index_statistics(table: &TableDescriptor, name: &str, number: i16) -> S
         refuse(format!("cannot alter statistics on {kind} column \"{}\" of index \"{name}\"", column.name))
     };
     match (&column.key, column.number) {
-        (None, _) => Err(of_kind("included")),
-        (_, 0) => Ok(()),
-        _ => Err(of_kind("non-expression").with_hint("Alter statistics on table column instead.")),
+        (None, _) => return Err(of_kind("included")),
+        (_, 0) => {}
+        _ => return Err(of_kind("non-expression").with_hint("Alter statistics on table column instead.")),
     }
+    let (oid, count) = (index.oid, index.columns.len());
+    let mut targets = Vec::from_iter((0..count).map(|at| table.index_statistics_target(oid, at).to_string()));
+    targets[number as usize - 1] = MAX_TARGET.min(target).to_string();
+    table.annotate_list(AnnotationKind::IndexStatistics, oid, &targets);
+    Ok(())
 }
 
 /// Validates the options of a key's operator class, such as `siglen`. Fails with 22023.
@@ -193,9 +223,11 @@ pub fn check_class_parameters(key: &pg::ddl::IndexKey, method: &str) -> SqlResul
 /// the last one in `table.indexes`.
 pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlResult<()> {
     let Some(id) = table.indexes.last().map(|index| index.id) else { return Ok(()) };
-    let classes = create.keys.iter().map(|key| key.class.as_ref().map(|class| class.name.clone()));
     let classes =
-        Vec::from_iter(classes.map(|class| class.filter(|name| opclasses::is_optional(name)).unwrap_or_default()));
+        Vec::from_iter(create.keys.iter().map(|key| key.class.as_ref().map(ToString::to_string).unwrap_or_default()));
+    if classes.iter().any(|class| class.contains(',')) {
+        return Err(SqlError::unsupported("an operator class in a schema whose name has a comma"));
+    }
     table.annotate(
         AnnotationKind::OperatorClasses,
         id,
@@ -244,11 +276,11 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
         {
             return set_in_definition(&mut table.expression_indexes[at], said);
         }
-        Hint::IndexStatistics(number) => return check_index_statistics(table, relation, *number),
-        _ if relation != table.name => return Ok(()),
-        Hint::Statistics(_, target) if *target < -1 => {
+        Hint::Statistics(_, target) | Hint::IndexStatistics(_, target) if *target < -1 => {
             return Err(invalid(format!("statistics target {target} is too low")));
         }
+        Hint::IndexStatistics(number, target) => return set_index_statistics(table, relation, *number, *target),
+        _ if relation != table.name => return Ok(()),
         Hint::Statistics(name, target) => {
             (AnnotationKind::Statistics, column(name)?, Some(MAX_TARGET.min(*target).to_string()))
         }
@@ -258,7 +290,10 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
             let (_, letter) = known.ok_or_else(|| invalid(format!("invalid storage type \"{storage}\"")))?;
             (AnnotationKind::Storage, column(name)?, Some(letter.to_owned()))
         }
-        Hint::Cluster(name) => (AnnotationKind::Cluster, WHOLE, name.as_ref().map(index).transpose()?),
+        Hint::Cluster(name) => {
+            name.iter().try_for_each(|name| check_clusterable(table, name))?;
+            (AnnotationKind::Cluster, WHOLE, name.as_ref().map(index).transpose()?)
+        }
         Hint::ReplicaIdentity(letter, name) => {
             name.iter().try_for_each(|name| check_replica_identity(table, name))?;
             (AnnotationKind::ReplicaIdentity, WHOLE, Some(name.as_ref().map_or(Ok(letter.to_string()), index)?))

@@ -9,7 +9,8 @@ use catalog::{
 use pg::{
     ObjectKind,
     ddl::{
-        AlterAction, AlterTable, ColumnAction, Constraint, CreateTable, Ddl, DetachMode, ExpressionForm, TableTarget,
+        AlterAction, AlterTable, ColumnAction, Constraint, CreateTable, Ddl, DetachMode, ExpressionForm, Hint,
+        TableTarget,
     },
 };
 
@@ -261,7 +262,13 @@ impl<'a> Locks<'a> {
                 AlterAction::DropConstraint { .. } | AlterAction::DropColumn { .. } => {
                     alter::dropped_by(table, action).iter().for_each(|request| self.dropped(request))
                 }
-                AlterAction::AttachIndex(_) => {}
+                AlterAction::AttachIndex(other) => {
+                    // The descriptors of the partition and of all tables above it may change.
+                    let catalog = self.catalog;
+                    let partition = catalog.table_of_index(other.schema.as_deref(), &other.name);
+                    let chain = Vec::from_iter(partition.into_iter().flat_map(|own| catalog.upwards(own.id)));
+                    chain.into_iter().rev().for_each(|member| self.add(member.id, Mode::ShareUpdateExclusive));
+                }
                 AlterAction::AlterColumn(name, change) => {
                     let mode = match change {
                         ColumnAction::SetIdentity(_) => Mode::ShareRowExclusive,
@@ -310,11 +317,13 @@ fn alter_mode(action: &AlterAction, of_index: bool) -> Option<Mode> {
         _ if of_index => Mode::ShareUpdateExclusive,
         AlterAction::Detach { mode: DetachMode::Concurrently | DetachMode::Finalize, .. }
         | AlterAction::Attach(..)
-        | AlterAction::Hint(_)
+        | AlterAction::Hint(
+            Hint::Parameters(_) | Hint::Statistics(..) | Hint::Cluster(_) | Hint::ColumnParameters(..),
+        )
         | AlterAction::ValidateConstraint(_) => Mode::ShareUpdateExclusive,
-        AlterAction::SwitchTriggers(..) | AlterAction::AddConstraint { constraint: Constraint::ForeignKey(_), .. } => {
-            Mode::ShareRowExclusive
-        }
+        AlterAction::SwitchTriggers(..)
+        | AlterAction::SwitchRule(..)
+        | AlterAction::AddConstraint { constraint: Constraint::ForeignKey(_), .. } => Mode::ShareRowExclusive,
         _ => Mode::AccessExclusive,
     })
 }

@@ -63,6 +63,9 @@ pub async fn define(
     if let Some(statement) = pg::extensions::Statement::of(&parsed)? {
         return extension::run(gateway, pending, statement, facts).await;
     }
+    if let Some(statement) = pg::OperatorClassStatement::of(&parsed) {
+        return super::operator_class::run(gateway, pending, (&parsed, statement), facts).await.map(|()| Vec::new());
+    }
     let id = gateway.new_ids(1).await?;
     if let Some((commented, text)) = parsed.comment()
         && let Some(found) = comment::find(&pending.catalog, &commented)?
@@ -87,6 +90,7 @@ pub async fn define(
     if generated.is_some_and(|made| made.tables.iter().any(is_temporary) && !made.schema.starts_with(TEMPORARY)) {
         return Err(SqlError::unsupported("a permanent object that belongs to a temporary table"));
     }
+    check_transition_table(&pending.catalog, &parsed)?;
     authorize::definition(&pending.catalog, &defined, (id, &names))?;
     defined.changed.iter().chain([&id]).try_for_each(|view| names.check_view_collations(*view, &before, facts))?;
     if let Some((schema, name)) = renamed_schema(&pending.catalog, &defined, &names) {
@@ -116,6 +120,17 @@ pub async fn define(
     Ok(defined.notices.into_iter().map(located).filter(|notice| !notice.message.is_empty()).collect())
 }
 
+/// Fails with 0A000 for a row-level trigger with a transition table on an inheritance child.
+fn check_transition_table(catalog: &CatalogSnapshot, parsed: &pg::ParsedStatement) -> SqlResult<()> {
+    let name = parsed.triggered_table().filter(|_| parsed.has_row_transition_table());
+    let table = name.and_then(|(schema, name)| catalog.resolve(schema.as_deref(), &name).ok());
+    let message = "ROW triggers with transition tables are not supported on inheritance children";
+    match table.is_some_and(|table| !table.family.parents.is_empty()) {
+        true => Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)),
+        false => Ok(()),
+    }
+}
+
 /// Fails if an object cannot be rebuilt from its stored SQL, which would break every statement that names it.
 fn check_remade(catalog: &CatalogSnapshot, ids: impl Iterator<Item = u32>) -> SqlResult<()> {
     ids.filter_map(|id| catalog.object(id)).try_for_each(|known| analyzer_catalog::about(known.id, catalog).map(drop))
@@ -142,6 +157,7 @@ fn with_statement(
     let statements = match object.kind {
         ObjectKind::Collation => names[1].collation_statements(object.id),
         ObjectKind::Operator => names[1].operators_of(object.id)?,
+        ObjectKind::OperatorClass => return Err(SqlError::unsupported("a change of an extension's operator class")),
         _ => [&object.statements[..], &[text.to_owned()]].concat(),
     };
     let remade = Arc::unwrap_or_clone(object.remade(now, statements));
@@ -177,6 +193,12 @@ fn change_objects(
         Dependents::of(&catalog, analyzer_catalog::with_users(changed.iter().copied().filter(has_new_names), &catalog));
     dependents.objects.retain(|id| !changed.contains(id));
     dependents.follow(pending, objects, names)?;
+    if let Some(added) = parsed.added_label() {
+        let labels = changed.iter().filter_map(|id| pg::types::labels(*id)).flat_map(|(_, labels)| labels);
+        labels
+            .filter(|label| label.label == added)
+            .for_each(|label| catalog::user_types::add_uncommitted_label(label.oid));
+    }
     bindings.iter().try_for_each(|(id, bound)| pending.catalog.check_bound(*id, bound))
 }
 

@@ -22,6 +22,7 @@ use super::{
     evaluator::SessionEvaluator,
     portal::{Portal, PreparedStatement, RunningStatement, Tag, no_statement},
     session_functions::is_transaction_mode,
+    setting_descriptions::short_description,
     settings::{ROLE, SESSION_AUTHORIZATION, Settings, written},
     step::{RowBatch, RowShape},
     transaction::State,
@@ -29,8 +30,8 @@ use super::{
 use crate::{
     ddl::{
         self, PendingDdl, alter_table, authorize, comment, constraint::DdlTransaction, database, domain, drop::Request,
-        foreign_key, locks, materialized, object, owner, partition, policy, rewrite::LateLock, role, sequence,
-        stored_type::AlterStoredType, truncate,
+        foreign_key, locks, materialized, object, owner, partition, policy, publication, rewrite::LateLock, role,
+        sequence, stored_type::AlterStoredType, truncate,
     },
     field::Field,
     notification::Change,
@@ -54,6 +55,8 @@ pub(super) enum SchemaStatement<'a> {
     Materialized(&'a materialized::Change<'a>),
     Database(&'a pg::DatabaseStatement),
     Access(&'a AccessChange),
+    Publication(&'a pg::ddl::PublicationStatement),
+    EventTrigger(&'a pg::ddl::EventTriggerStatement),
     /// A DROP of entities that are already resolved and authorized.
     Drop(&'a Request),
 }
@@ -74,12 +77,13 @@ impl SchemaStatement<'_> {
             Self::Database(statement) => authorize::database(catalog, statement),
             // These statements check privileges themselves, as they resolve each object.
             Self::Define(..) | Self::Role(_) | Self::Access(_) | Self::Drop(_) => Ok(()),
+            Self::Publication(_) | Self::EventTrigger(_) => Ok(()),
         }
     }
 }
 
 /// Maximum retries of a schema change after a conflict with another one.
-const MAX_DDL_RETRIES: u32 = 50;
+pub(super) const MAX_DDL_RETRIES: u32 = 50;
 
 impl Session {
     /// Runs a command. `single` means that it is alone in its message and outside of a transaction. The futures of rare
@@ -222,7 +226,7 @@ impl Session {
                 self.assign(name, Some(value), false)
             });
         }
-        if self.transaction.status() != TransactionStatus::Idle || self.is_in_function() {
+        if self.transaction.status() != TransactionStatus::Idle || self.is_in_function() || self.in_implicit_block() {
             return self.set_modes(modes);
         }
         let message = "SET TRANSACTION can only be used in transaction blocks";
@@ -243,7 +247,8 @@ impl Session {
             (Some(name), value) if is_transaction_mode(name) => {
                 let value =
                     value.map_or_else(|| Settings::default().show(name).map(str::to_owned), |it| Ok(it.to_owned()))?;
-                self.set_transaction_mode(name, &value, self.in_block() || self.is_in_function())
+                let applies = self.in_block() || self.is_in_function() || self.in_implicit_block();
+                self.set_transaction_mode(name, &value, applies)
             }
             (Some(name), value) => self.assign(name, value, set.local),
             (None, _) => {
@@ -270,7 +275,11 @@ impl Session {
         let name = show_name(variable);
         let runs = self.gateway.planner_runs().to_string();
         let rows: Vec<Vec<Datum>> = match name.as_str() {
-            "all" => self.settings.all().map(|(name, value)| vec![Datum::text(name), Datum::text(value)]).collect(),
+            "all" => {
+                let description = |name: &str| short_description(name).map_or(Datum::Null, Datum::text);
+                let row = |(name, value): (&str, &str)| vec![Datum::text(name), Datum::text(value), description(name)];
+                self.seen_settings()?.all().map(row).collect()
+            }
             "flaredb.planner_runs" => vec![vec![Datum::text(runs)]],
             name => vec![vec![Datum::text(self.seen_settings()?.show(name)?)]],
         };
@@ -369,7 +378,11 @@ impl Session {
                     now_us,
                     settings: &self.settings.format,
                 })?,
-                Err(error) if error.sqlstate != SqlState::FEATURE_NOT_SUPPORTED => return Err(error),
+                Err(error)
+                    if ![SqlState::FEATURE_NOT_SUPPORTED, SqlState::DATATYPE_MISMATCH].contains(&error.sqlstate) =>
+                {
+                    return Err(error);
+                }
                 Err(_) => self.planned_argument(argument, params.len() + 1, *pg_type).boxed().await?,
             });
         }
@@ -389,7 +402,8 @@ impl Session {
             return Err(SqlError::unsupported("EXECUTE of a statement that is no query or change"));
         }
         let mut portal = Portal { formats, is_paged, ..Portal::new(prepared, params) };
-        self.start(&mut portal, single).await
+        // A position would be one in the prepared text, which the client does not have at hand.
+        self.start(&mut portal, single).await.map_err(SqlError::without_position)
     }
 
     /// Runs PREPARE: plans the inner statement and stores it under its name.
@@ -398,7 +412,9 @@ impl Session {
         let catalog = self.snapshot();
         let types = prepare.types.iter().map(|name| crate::ddl::type_name::of_parameter(name, &catalog));
         let prepared = self.prepare_command(sql.clone(), command.clone(), types.collect::<SqlResult<_>>()?);
-        self.keep_statement(&prepare.name, prepared.map_err(|error| error.shifted(*at))?, Some(text))?;
+        // PostgreSQL shows the client's whole message as the text of a prepared statement.
+        let text = if self.is_in_function() { text.to_owned() } else { self.backend.current_query() };
+        self.keep_statement(&prepare.name, prepared.map_err(|error| error.shifted(*at))?, Some(&text))?;
         Ok(RunningStatement::done("PREPARE"))
     }
 
@@ -419,21 +435,24 @@ impl Session {
                 Ok(tag) => return Ok(RunningStatement::done(tag)),
                 Err(error) if single && error.is_retryable() && retries < MAX_DDL_RETRIES => {
                     retries += 1;
-                    self.gateway.count_retry();
-                    self.rollback();
-                    // Pause so that this node can learn of the conflicting schema change. An immediate retry would
-                    // conflict again.
-                    let clock = Arc::clone(&self.gateway.config().clock);
-                    let pause = std::time::Duration::from_millis(10);
-                    super::run::guarded(self, async {
-                        clock.sleep(pause).await;
-                        Ok(())
-                    })
-                    .await?;
+                    self.prepare_retry().await?;
                 }
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Rolls back a schema change that has had a conflict, and pauses so that this node can learn of the other change.
+    /// An immediate retry would conflict again.
+    pub(super) async fn prepare_retry(&mut self) -> SqlResult<()> {
+        self.gateway.count_retry();
+        self.rollback();
+        let clock = Arc::clone(&self.gateway.config().clock);
+        let pause = async {
+            clock.sleep(std::time::Duration::from_millis(10)).await;
+            Ok(())
+        };
+        self.guard().run(pause).await
     }
 
     /// Takes the table locks that a schema change needs.
@@ -452,6 +471,9 @@ impl Session {
                 };
                 self.lock_for("a policy", table).await?;
             }
+            SchemaStatement::Publication(statement) => {
+                self.lock_for(statement.tag(), |catalog| publication::locks(statement, catalog)).await?;
+            }
             SchemaStatement::Drop(request) => self.lock_for("DROP", |catalog| locks::of_drop(request, catalog)).await?,
             SchemaStatement::Define(sql, tag) if tag.starts_with("DROP") => {
                 let tables = |catalog: &CatalogSnapshot| {
@@ -464,6 +486,7 @@ impl Session {
             }
             SchemaStatement::Define(..)
             | SchemaStatement::Access(_)
+            | SchemaStatement::EventTrigger(_)
             | SchemaStatement::Role(_)
             | SchemaStatement::Database(_) => {}
         }
@@ -498,6 +521,8 @@ impl Session {
         let command = match statement {
             SchemaStatement::Ddl(ddl, _) => ddl.tag(),
             SchemaStatement::Define(_, tag) => tag,
+            SchemaStatement::Publication(statement) => statement.tag(),
+            SchemaStatement::EventTrigger(statement) => statement.tag(),
             _ => "a schema change",
         };
         self.admit_write(command, false)?;
@@ -571,7 +596,11 @@ impl Session {
         owner::settle(&before, &mut pending)?;
         ddl::row_type::settle(&before, &mut pending)?;
         foreign_key::settle(&before, &mut pending)?;
+        ddl::partition_constraint::settle(&self.gateway, &before, &mut pending).boxed().await?;
+        ddl::create_table::check_temporary_names(&before, &pending)?;
         comment::settle(&before, &mut pending);
+        ddl::statistics::settle(&before, &mut pending)?;
+        publication::settle(&before, &mut pending)?;
         let features = ddl::cluster_version::gated_features(&before, &pending);
         self.gateway.check_cluster_version(&features).boxed().await?;
         crate::ddl::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
@@ -631,7 +660,10 @@ impl Session {
         let (gateway, facts) = (Arc::clone(&self.gateway), Arc::clone(&pending.facts));
         let (tag, notices) = match statement {
             SchemaStatement::Ddl(statement, _) => {
-                (statement.tag(), self.apply_ddl(transaction, pending, statement).await?)
+                let mut earlier = Vec::new();
+                let applied = self.apply_ddl(transaction, pending, statement, &mut earlier).await;
+                self.notices.extend(earlier);
+                (statement.tag(), applied?)
             }
             SchemaStatement::Drop(request) => {
                 ("DROP", ddl::drop::run(&gateway, pending, request.clone(), &transaction).await?)
@@ -654,15 +686,9 @@ impl Session {
             }
             SchemaStatement::Define(sql, tag) => return self.define(pending, sql, tag).await.map(|()| tag),
             SchemaStatement::Access(change) => return self.change_access(pending, change).await,
-            SchemaStatement::Role(statement) => {
-                let is_privileged = super::settings::needs_superuser;
-                let done =
-                    role::run(gateway.client(), pending, statement, &self.settings.format, is_privileged).await?;
-                if let pg::RoleStatement::Drop { roles, .. } = statement {
-                    self.check_roles_without_large_objects(roles).await?;
-                }
-                done
-            }
+            SchemaStatement::Publication(own) => (own.tag(), publication::run(&gateway, pending, own).await?),
+            SchemaStatement::EventTrigger(own) => return ddl::event_trigger::run(&gateway, pending, own).await,
+            SchemaStatement::Role(statement) => self.change_roles(pending, statement).await?,
             SchemaStatement::Database(statement) => {
                 let all = self.catalog.current();
                 ("DATABASE", database::run(&gateway, pending, statement, &all).await?)
@@ -680,6 +706,22 @@ impl Session {
         Ok(tag)
     }
 
+    /// Runs a statement about roles, adding its changes to `pending`. Returns the command tag and the notices.
+    async fn change_roles(
+        &mut self,
+        pending: &mut PendingDdl,
+        statement: &pg::RoleStatement,
+    ) -> SqlResult<(&'static str, Vec<SqlError>)> {
+        let hashes_by_md5 = self.settings.show("password_encryption")? == "md5";
+        let (gateway, settings) =
+            (Arc::clone(&self.gateway), role::RoleSettings { format: &self.settings.format, hashes_by_md5 });
+        let done = role::run(gateway.client(), pending, statement, settings, super::settings::needs_superuser).await?;
+        if let pg::RoleStatement::Drop { roles, .. } = statement {
+            self.check_roles_without_large_objects(roles).await?;
+        }
+        Ok(done)
+    }
+
     /// Runs DDL for views, types, functions and the like, adding its catalog changes to `pending`.
     async fn define(&mut self, pending: &mut PendingDdl, sql: &str, tag: &str) -> SqlResult<()> {
         let schema = self.temporary_schema();
@@ -687,7 +729,7 @@ impl Session {
         let all: Vec<String> = pending.catalog.searched().schemas().map(str::to_owned).collect();
         // Triggers and rules are created in the schema of their table.
         let makes = tag.starts_with("CREATE") && !matches!(tag, "CREATE TRIGGER" | "CREATE RULE");
-        let mut schemas = match temporary.is_some() || !makes {
+        let mut schemas = match temporary.is_some() || !makes || pending.catalog.searched().begins_with_temporary {
             true => all.clone(),
             false => pending.catalog.searched().path.to_vec(),
         };
@@ -700,6 +742,9 @@ impl Session {
             schemas.push(schema.clone());
         }
         let check_bodies = self.settings.show("check_function_bodies").is_ok_and(|value| value == "on");
+        if matches!(tag.split_once(' '), Some((_, "FUNCTION" | "PROCEDURE" | "ROUTINE"))) {
+            self.check_routine_settings(sql, check_bodies && makes)?;
+        }
         let schemas = pending.catalog.searched().with_builtins(schemas);
         let facts = pg::SessionSnapshot { schemas, check_bodies, ..self.facts() };
         let sql = temporary.as_deref().unwrap_or(sql);
@@ -721,31 +766,52 @@ impl Session {
         Ok(())
     }
 
-    /// Runs DDL for tables, indexes or sequences. Returns the notices.
+    /// Runs DDL for tables, indexes or sequences. Returns the notices, except for those that it adds to `earlier`,
+    /// which the client gets even if the statement fails.
     async fn apply_ddl(
         &mut self,
         transaction: DdlTransaction<'_>,
         pending: &mut PendingDdl,
         statement: &Ddl,
+        earlier: &mut Vec<SqlError>,
     ) -> SqlResult<Vec<SqlError>> {
         let schema = match statement {
             Ddl::CreateTable(create) => Some(pending.catalog.creation_schema(&create.name, create.temporary)?),
             Ddl::CreateSequence(create) => Some(pending.catalog.creation_schema(&create.name, create.temporary)?),
             _ => None,
         };
-        self.has_temporary |= schema.is_some_and(|schema| schema == self.temporary_schema());
+        if schema.is_some_and(|schema| schema == self.temporary_schema()) {
+            self.check_unrestricted("create temporary table")?;
+            self.has_temporary = true;
+        }
         let (gateway, facts) = (&Arc::clone(&self.gateway), Arc::clone(&pending.facts));
-        let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
+        let counters = Arc::clone(&self.transaction.cumulative.counters);
+        let evaluator = match statement {
+            Ddl::CreateIndex(create) if let Ok(table) = pending.catalog.relation(&create.table) => {
+                SessionEvaluator::for_indexes(self, table)
+            }
+            _ => SessionEvaluator::new(self),
+        };
+        let transaction = &DdlTransaction { evaluator: &evaluator, ..transaction };
         let place = partition::DdlScope { gateway, transaction, facts: &facts };
         match statement {
-            Ddl::CreateTable(create) => Box::pin(partition::create(place, pending, create)).await,
+            Ddl::CreateTable(create) => Box::pin(partition::create(place, pending, create, earlier)).await,
             Ddl::CreateSequence(create) => sequence::create(gateway, pending, create).await.map(Vec::from_iter),
             Ddl::AlterSequence(alter) => sequence::alter(gateway, pending, alter).await.map(Vec::from_iter),
             Ddl::CreateIndex(create) => {
-                ddl::partition_index::create((gateway, transaction), pending, create).await.map(Vec::from_iter)
+                Box::pin(ddl::partition_index::create(place, pending, create)).await.map(Vec::from_iter)
             }
             Ddl::AlterTable(alter) => Box::pin(alter_table::run(place, pending, alter)).await,
-            Ddl::Truncate(statement) => truncate::truncate(gateway, pending, statement).await,
+            Ddl::Truncate(statement) => {
+                let before = Arc::clone(&pending.catalog);
+                let notices = truncate::truncate(gateway, pending, statement).await?;
+                for table in &pending.changes.put {
+                    if before.by_id(table.id).is_some_and(|old| old.storage_id != table.storage_id) {
+                        counters.truncated(catalog::oids::of(table.id));
+                    }
+                }
+                Ok(notices)
+            }
             Ddl::RebuildKeys(name) => {
                 Box::pin(ddl::rewrite::rebuild_keys(gateway, pending, name, transaction)).await.map(|()| Vec::new())
             }
@@ -769,7 +835,9 @@ pub(super) fn command_fields(statement: &Statement) -> Option<Arc<[Field]>> {
         Statement::ShowVariable { variable } => {
             let name = show_name(variable);
             if name == "all" {
-                return Some(Arc::new(["name", "setting"].map(|name| Field::computed(name, PgType::Text))));
+                return Some(Arc::new(
+                    ["name", "setting", "description"].map(|name| Field::computed(name, PgType::Text)),
+                ));
             }
             Some(Arc::new([Field::computed(written(&name), PgType::Text)]))
         }
@@ -779,14 +847,7 @@ pub(super) fn command_fields(statement: &Statement) -> Option<Arc<[Field]>> {
 
 /// Returns the name of the setting that a SHOW statement asks for.
 fn show_name(variable: &[Ident]) -> String {
-    let words: Vec<String> = variable.iter().map(|ident| ident.value.to_lowercase()).collect();
-    match words.join(" ").as_str() {
-        "transaction isolation level" => "transaction_isolation".to_owned(),
-        "time zone" => "timezone".to_owned(),
-        // sqlparser drops the SESSION of SHOW SESSION AUTHORIZATION.
-        "authorization" => SESSION_AUTHORIZATION.to_owned(),
-        _ => words.join("."),
-    }
+    variable.first().map(|name| name.value.to_lowercase()).unwrap_or_default()
 }
 
 /// Returns error 0A000 for a statement that is not implemented.

@@ -23,7 +23,7 @@ use super::{
     },
     query::RunningQuery,
     query_portal::QueryRows,
-    scroll::{CursorRows, forward_only},
+    scroll::forward_only,
 };
 use crate::{
     field::Field,
@@ -61,17 +61,22 @@ impl Session {
             let message = "DECLARE CURSOR can only be used in transaction blocks";
             return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
         }
+        if cursor.hold {
+            self.check_unrestricted("create a cursor WITH HOLD")?;
+        }
         self.check_new_cursor(&cursor.name)?;
         // Force the executor. A key plan (direct key accesses) cannot scroll, nor lock rows only as they are fetched.
         let command = if matches!(declare.query, Command::Sql(_)) { Command::Rows } else { declare.query.clone() };
         let prepared = self.prepare_command(cursor.query.clone(), command, types)?;
-        let scroll = cursor.scroll.or(prepared.plan.locks_rows().then_some(false));
+        // As in PostgreSQL, `pg_cursors` shows the client's whole query string.
+        let shown = if self.is_in_function() { text.to_owned() } else { self.backend.current_query() };
+        let named = Some(self.named_now(&shown, true));
         let mut portal = Portal {
-            cursor: Some(CursorOptions { scroll, is_binary: cursor.binary, is_pinned: false }),
+            cursor: Some(CursorOptions { scroll: cursor.scroll, is_binary: cursor.binary, is_pinned: false }),
             hold: if cursor.hold { HoldState::Wanted } else { HoldState::No },
             is_paged: true,
             savepoints: self.transaction.savepoint_count(),
-            ..Portal::new(Arc::new(PreparedStatement { named: Some(self.named_now(text, true)), ..prepared }), params)
+            ..Portal::new(Arc::new(PreparedStatement { named, ..prepared }), params)
         };
         portal.progress = Progress::Running(Box::new(thread::block_on(self.start(&mut portal, false))??));
         self.portals.insert(cursor.name.clone(), portal);
@@ -100,8 +105,7 @@ impl Session {
         cached_plan.set(Some(Arc::clone(&plan)));
         let named = Some(self.named_now(query.text(), true));
         let prepared = Arc::new(PreparedStatement { named, ..PreparedStatement::new(query.text().to_string(), plan) });
-        let mut source =
-            QueryRows { query, running: Some(running), rows: CursorRows::new(scroll, &self.gateway.config().spill) };
+        let mut source = QueryRows::of_cursor(query, running, scroll, &self.gateway.config().spill);
         if source.query.writes {
             self.materialize(&mut source)?;
         }
@@ -122,8 +126,8 @@ impl Session {
     /// Generates an unused name for an unnamed cursor.
     pub(super) fn new_cursor_name(&mut self) -> String {
         loop {
-            self.transaction.unnamed_cursors += 1;
-            let name = format!("<unnamed portal {}>", self.transaction.unnamed_cursors);
+            self.transaction.routines.unnamed_cursors += 1;
+            let name = format!("<unnamed portal {}>", self.transaction.routines.unnamed_cursors);
             if !self.portals.contains_key(&name) {
                 return name;
             }
@@ -348,7 +352,13 @@ impl Session {
                 .portals
                 .values_mut()
                 .filter(|portal| portal.hold == HoldState::Wanted && !matches!(portal.progress, Progress::Failed));
-            held.for_each(|portal| (portal.hold, portal.savepoints) = (HoldState::Stored, 0));
+            for portal in held {
+                (portal.hold, portal.savepoints) = (HoldState::Stored, 0);
+                if let Some(source) = portal.query_rows() {
+                    source.rows.hold();
+                    source.scan = None;
+                }
+            }
         }
         self.portals.retain(|_, portal| matches!(portal.hold, HoldState::Stored | HoldState::Done));
         Ok(())

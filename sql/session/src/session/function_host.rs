@@ -62,6 +62,17 @@ impl SessionHost<'_> {
     }
 }
 
+fn severity_of(notice: &pg::Error) -> Severity {
+    match notice.level() {
+        Some(pg::Level::Debug) => Severity::Debug,
+        Some(pg::Level::Log) => Severity::Log,
+        Some(pg::Level::Info) => Severity::Info,
+        Some(pg::Level::Notice) => Severity::Notice,
+        None if notice.is_notice() || notice.state() == pg::SqlState::SUCCESSFUL_COMPLETION => Severity::Notice,
+        Some(pg::Level::Warning) | None => Severity::Warning,
+    }
+}
+
 impl pg::Host for SessionHost<'_> {
     fn statements(&self) -> Option<&dyn StatementHost> {
         Some(self)
@@ -108,6 +119,14 @@ impl pg::Host for SessionHost<'_> {
         })
     }
 
+    fn begin_tracked_call(&self, is_sql: bool) -> bool {
+        self.session.try_borrow_mut().is_ok_and(|mut session| session.begin_tracked_call(is_sql))
+    }
+
+    fn end_tracked_call(&self, function: Option<u32>) {
+        self.session.borrow_mut().end_tracked_call(function);
+    }
+
     fn next_value(&self, schema: &str, sequence: &str) -> pg::Result<i64> {
         let written =
             self.scope.query.iter().flat_map(|query| &query.locks).filter(|(_, mode)| *mode == Mode::RowExclusive);
@@ -149,19 +168,26 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn notice(&self, notice: pg::Error) {
-        let severity = match notice.level() {
-            Some(pg::Level::Debug) => Severity::Debug,
-            Some(pg::Level::Log) => Severity::Log,
-            Some(pg::Level::Info) => Severity::Info,
-            Some(pg::Level::Notice) => Severity::Notice,
-            None if notice.is_notice() || notice.state() == pg::SqlState::SUCCESSFUL_COMPLETION => Severity::Notice,
-            Some(pg::Level::Warning) | None => Severity::Warning,
-        };
+        let severity = severity_of(&notice);
         self.session.borrow().backend.notice(SqlError::from(notice).with_severity(severity));
+    }
+
+    fn check_notice(&self, notice: &pg::Error) -> pg::Result<()> {
+        let session = self.session.borrow();
+        let encoding = session.client_encoding();
+        if !encoding.converts() || !session.settings.shows(severity_of(notice)) {
+            return Ok(());
+        }
+        let texts = [Some(notice.message()), notice.detail(), notice.hint()];
+        texts.into_iter().flatten().try_for_each(|text| encoding.encode(text.as_bytes()).map(drop))
     }
 
     fn call_scope(&self) -> &CallScope {
         self.scope.call
+    }
+
+    fn rows(&self, name: &str, arguments: &[Value]) -> pg::Result<pg::Rows> {
+        self.records(name, arguments).map_err(outside)
     }
 
     fn call(&self, name: &str, types: &[u32], arguments: &[Value], gives: u32) -> pg::Result<Value> {

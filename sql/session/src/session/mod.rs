@@ -49,11 +49,13 @@ mod connect;
 mod constraints;
 mod copy;
 mod copy_insert;
+mod copy_target;
 mod create_as;
 mod cumulative_statistics;
 mod current_of;
 mod cursor;
 mod evaluator;
+mod event_triggers;
 mod execute_arguments;
 mod explain;
 mod extended;
@@ -74,6 +76,7 @@ mod portal;
 mod query;
 mod query_portal;
 mod read_ahead;
+mod record_functions;
 mod regions;
 mod revalidate;
 mod run;
@@ -83,6 +86,7 @@ mod search_path;
 mod serializable;
 mod session_functions;
 mod setting_descriptions;
+mod setting_values;
 pub mod settings;
 mod simple;
 mod sizes;
@@ -196,12 +200,14 @@ impl Session {
         let backend = gateway.enter((startup, role, database), &catalog);
         let me = SessionId { gateway: gateway.id(), pid: backend.pid };
         let tables = TableLocks::new(gateway.config().clone(), Arc::clone(&catalog), me);
+        let database = catalog::oids::database(backend.database.id);
+        let counters = table::counters::SessionCounters::new(Arc::clone(gateway.counters()), database);
         let transaction = Transaction {
             state: State::Idle,
             fence: catalog.fence(backend.pid),
             tables,
             message_us: None,
-            unnamed_cursors: 0,
+            routines: Default::default(),
             active_queries: Vec::new(),
             fills: Default::default(),
             was_ended_by_procedure: false,
@@ -211,7 +217,7 @@ impl Session {
             old_snapshots: Default::default(),
 
             round_trips: None,
-            cumulative: None,
+            cumulative: cumulative_statistics::CumulativeStatistics::new(counters),
             lock_release: None,
         };
         let mut session = Session {
@@ -307,6 +313,11 @@ impl Session {
     /// Returns the encoding of the text that the client sends and receives.
     pub fn client_encoding(&self) -> pg::Encoding {
         self.settings.typed.client_encoding
+    }
+    /// Moves the notices of a command, which follow the first `earlier` ones, behind those that functions have raised.
+    fn order_notices(&mut self, earlier: usize) {
+        let own = self.notices.split_off(earlier.min(self.notices.len()));
+        own.into_iter().for_each(|notice| self.backend.notice(notice));
     }
     /// Takes the notices raised since the last call. They must be sent before the next response.
     pub fn take_notices(&mut self) -> Vec<SqlError> {

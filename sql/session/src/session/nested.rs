@@ -276,7 +276,9 @@ impl StatementHost for SessionHost<'_> {
     ) -> pg::Result<()> {
         let NestedPlans { query, portal_plan, .. } = self.nested_plans(statement)?;
         self.query_request(query, |session| {
-            let options = self.nested_options(session, statement, scope)?;
+            // A cursor that locks rows locks only those that are fetched.
+            let demand = if query.locks_rows { Demand::About(1) } else { Demand::All };
+            let options = QueryOptions { demand, ..self.nested_options(session, statement, scope)? };
             let running = session.start_query(query.for_cursor(), parameters.to_vec(), options)?;
             session.open_cursor(name.to_owned(), running, scroll, portal_plan)
         })
@@ -331,7 +333,7 @@ impl Session {
 
     /// Fails with 25001 in a transaction block and in a function. `command` names the statement for the message.
     pub(super) fn check_top_level(&self, command: &str) -> SqlResult<()> {
-        let place = match (self.in_block(), self.is_in_function()) {
+        let place = match (self.in_block() || self.in_implicit_block(), self.is_in_function()) {
             (true, _) => "run inside a transaction block",
             (false, true) => "be executed from a function",
             (false, false) => return Ok(()),
@@ -364,8 +366,10 @@ impl Session {
     /// Runs a utility statement for a function. Fails with 0A000 if it indexes or rewrites a new table that an
     /// enclosing statement is still writing to, because it would miss that statement's rows.
     async fn run_nested_utility(&mut self, text: &str) -> SqlResult<u64> {
-        let before = self.snapshot();
-        let count = self.run_utility(text).await?;
+        let (before, earlier) = (self.snapshot(), self.notices.len());
+        let count = self.run_utility(text).await;
+        self.order_notices(earlier);
+        let count = count?;
         let indexes = |catalog: &CatalogSnapshot, storage_id: u32| {
             let table = catalog.tables().find(|table| table.storage_id == storage_id);
             table.map(|table| table.indexes.len() + table.expression_indexes.len())

@@ -18,7 +18,7 @@ impl Session {
     /// Stores further rows of a cursor that has passed all its stored ones, if its query allows that. The error of such
     /// a row is raised when the cursor reaches it.
     pub(super) fn read_ahead(&mut self, source: &mut QueryRows) -> SqlResult<()> {
-        let QueryRows { query, running: Some(running), rows } = source else { return Ok(()) };
+        let QueryRows { query, running: Some(running), rows, .. } = source else { return Ok(()) };
         if rows.position() < UNBATCHED_ROWS
             || rows.position() != rows.count()
             || !*running.may_read_ahead.get_or_insert_with(|| query.statement().is_function_of_snapshot())

@@ -95,6 +95,8 @@ pub(super) struct ChangedSettings {
 pub(super) struct Savepoint {
     pub name: String,
     pub place: kv::Savepoint,
+    /// The [`Txn::writer_id`] of the subtransaction that follows the savepoint.
+    pub writer_id: u64,
     /// Running statements write newly created tables in separate KV transactions. This has a savepoint in each of them.
     /// It is empty except for the savepoint of a PL/pgSQL block with EXCEPTION.
     pub fills: Vec<(kv::Txn, kv::Savepoint)>,
@@ -147,8 +149,8 @@ pub(super) struct Transaction {
     /// When the current message arrived, in microseconds since 1970. A transaction that begins in this message uses it
     /// as its start time, so that `now()` equals a literal `'now'` that was parsed earlier.
     pub message_us: Option<u64>,
-    /// A counter for generating names for the unnamed cursors that functions open.
-    pub unnamed_cursors: u64,
+    /// What functions and event triggers keep in the session.
+    pub routines: RoutineState,
     /// The running queries, the innermost last. Queries nest when one calls a function or trigger that runs another.
     pub active_queries: Vec<Arc<CachedQuery>>,
     /// The tables that this transaction has created and that the running queries are writing to.
@@ -167,10 +169,19 @@ pub(super) struct Transaction {
     pub old_snapshots: BTreeMap<u32, Option<Arc<OldSnapshot>>>,
     /// Counts the KV round trips of the running statement, for EXPLAIN ANALYZE.
     pub round_trips: Option<kv::RoundTrips>,
-    /// The `pg_stat_*` counters, cached from their first use in the running statement.
-    pub cumulative: Option<Arc<super::cumulative_statistics::CumulativeStatistics>>,
+    /// The transaction's counts for the `pg_stat_*` views, and what it has read of those views.
+    pub cumulative: super::cumulative_statistics::CumulativeStatistics,
     /// A future that completes when the row locks of the last aborted transaction or subtransaction are released.
     pub lock_release: Option<LockRelease>,
+}
+
+/// What functions and event triggers keep in a session.
+#[derive(Default)]
+pub(super) struct RoutineState {
+    /// A counter for generating names for the unnamed cursors that functions open.
+    pub unnamed_cursors: u64,
+    /// The running DDL commands, outermost first, if the database has event triggers.
+    pub ddl_commands: Vec<super::event_triggers::CommandFrame>,
 }
 
 /// Returns error 25P02 for a statement in a failed transaction.
@@ -336,7 +347,7 @@ impl Session {
     /// Returns the reader through which a statement accesses rows. If the transaction has created or rewritten tables,
     /// also returns a separate KV transaction in which the statement writes to those tables.
     pub(super) async fn reader(&mut self) -> SqlResult<(Reader, Option<Txn>)> {
-        let mut reader = Reader::new(self.txn().await?, Arc::clone(self.gateway.counters()));
+        let mut reader = Reader::new(self.txn().await?, Arc::clone(&self.transaction.cumulative.counters));
         self.add_old_snapshots(&mut reader);
         if let Some(trips) = &self.transaction.round_trips {
             reader = reader.counting(trips);
@@ -347,6 +358,7 @@ impl Session {
             _ => return Ok((reader, None)),
         };
         let filling = self.gateway.client().begin().await?;
+        filling.set_writer_id(reader.main().writer_id());
         Ok((reader.with_unpublished(unpublished, filling.clone()), Some(filling)))
     }
 
@@ -467,6 +479,7 @@ impl Session {
         // Other sessions wait for this transaction's table locks by queueing on row locks. Hold those row locks beyond
         // the commit, so that the waiters see the schema change before they proceed.
         let queues = self.transaction.tables.detach(&txn);
+        self.backend.begins_commit();
         let result = self.commit_txn(&txn, pending.as_ref(), explicit).await;
         match result {
             Ok(version) => {
@@ -663,11 +676,14 @@ impl Session {
         }
         (self.transaction.snapshot_catalog, self.transaction.message_us) = (None, None);
         self.transaction.old_snapshots.clear();
+        self.transaction.cumulative.end_transaction(committed);
         self.backend.sequences.set_lock_owner(None);
         self.transaction.fence.end();
         self.end_cursors(committed);
         user_types::end_transaction();
-        self.backend.ends();
+        if let Some(xid) = self.backend.ends(committed) {
+            self.record_outcome(xid, committed);
+        }
         self.backend.cancel.memory().end_transaction();
         self.backend.advisory.ends();
         self.backend.advisory.end_since(0);

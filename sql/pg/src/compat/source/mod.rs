@@ -38,19 +38,19 @@ impl ParsedStatement {
         if let Some(quotes) = &self.quotes {
             return Ok(Some((ParsedStatement { quotes: None, ..self.clone() }, Edits::clone(quotes))));
         }
-        let mut node = self.node.clone();
+        if self.is_corrected && !self.has_collate {
+            return Ok(None);
+        }
+        let (mut node, env) = (self.node.clone(), env());
         if self.has_collate {
             let text = &self.text[..self.range.end];
-            let edits = crate::parse::collate::edits(text, &mut node);
+            let types = literal_types(&mut node, &Scope::new(&env, parameters));
+            let edits = crate::parse::collate::edits(text, &mut node, types);
             if let Some(text) = edits.apply(text) {
                 return Ok(parse(&text).map_err(|error| edits.locate(error))?.pop().map(|marked| (marked, edits)));
             }
         }
-        if self.is_corrected {
-            return Ok(None);
-        }
-        let env = env();
-        if !has_candidates(&mut node, &env) {
+        if self.is_corrected || !has_candidates(&mut node, &env) {
             return Ok(None);
         }
         let text = &self.text[..self.range.end];
@@ -78,12 +78,17 @@ fn queries(statement: &mut Node) -> Vec<&mut Node> {
     }
 }
 
+/// Finds the types of the literals and parameters with a COLLATE clause in the [`queries`] of a statement.
+fn literal_types(statement: &mut Node, scope: &Scope<'_>) -> crate::parse::collate::LiteralTypes {
+    queries(statement).into_iter().flat_map(|query| super::collated_literals::types_in(query, scope)).collect()
+}
+
 /// Returns true if the statement's text may need editing to work around the rupg library, because it has one of these:
 ///
 /// - the action of a rule;
 /// - a function or XMLTABLE in FROM;
 /// - `row.*` or a function call in VALUES;
-/// - DEFAULT in ON CONFLICT DO UPDATE;
+/// - DEFAULT or the whole row `excluded` in ON CONFLICT DO UPDATE;
 /// - a cast to a domain of `information_schema`;
 /// - the name of a function that takes a row.
 ///
@@ -97,7 +102,9 @@ pub(crate) fn has_candidates(statement: &mut Node, env: &dyn Env) -> bool {
                 Node::List(row) => row.iter().flatten().any(is_star),
                 Node::MergeWhenClause(clause) => clause.values.iter().flatten().any(is_star),
                 Node::InsertStmt(insert) => {
-                    !conflict_defaults::assignments(insert).is_empty() || set_values::has_call(insert)
+                    !conflict_defaults::assignments(insert).is_empty()
+                        || set_values::has_call(insert)
+                        || !super::excluded_row::references(insert).is_empty()
                 }
                 Node::TypeCast(cast) => standard_domains::base_type(cast).is_some(),
                 other => matches!(other, Node::RangeFunction(_) | Node::RangeTableFunc(_)),
@@ -132,6 +139,7 @@ pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Ed
     queries(&mut statement).into_iter().for_each(|query| walk.node(query));
     if let Some(mut rule) = rule {
         super::rule_returning::correct(&mut rule, &walk.tokens, &mut walk.edits);
+        super::rule_notify::correct(&rule, &walk.tokens, &mut walk.edits);
     }
     walk.edits
 }
@@ -161,7 +169,7 @@ pub(crate) fn sql_body(function: &Function, env: &dyn Env) -> Option<String> {
     for (at, of) in (0..function.argnames.len()).filter(is_input).zip(&function.argtypes) {
         scope.declare(&function.argnames[at], *of);
     }
-    let marked = crate::parse::collate::marked(&function.src);
+    let marked = crate::parse::collate::marked_with(&function.src, &|statement| literal_types(statement, &scope));
     let source = marked.as_deref().unwrap_or(&function.src);
     script_edits(source, &scope).apply(source).or(marked)
 }
@@ -188,6 +196,7 @@ impl Walk<'_> {
             Node::InsertStmt(insert) => {
                 conflict_defaults::correct(insert, self.scope.env, &self.tokens, &mut self.edits);
                 set_values::correct(insert, &self.tokens, &mut self.edits);
+                super::excluded_row::correct(insert, self.scope.env, &self.tokens, &mut self.edits);
                 self.with(insert.withClause.take());
                 if let Some(Node::SelectStmt(mut source)) = insert.selectStmt.take() {
                     self.select(&mut source, true);

@@ -11,7 +11,7 @@ use rupg_types::{Array, Value, oid};
 
 use super::{BaseType, Cast, below, element, forms, within};
 use crate::{
-    extensions::{Body, citext, number, text},
+    extensions::{Body, number, text},
     oids,
     oids::MAX_OBJECTS,
     parse::parsed::not_yet,
@@ -42,7 +42,7 @@ pub(super) enum Function {
 
 /// The symbol (`pg_proc.prosrc`) and implementation of each helper function for extension types. An extension's script
 /// may declare SQL functions with these symbols too.
-pub(in crate::extensions) const FUNCTIONS: [(&str, Body); 12] = [
+pub(in crate::extensions) const FUNCTIONS: [(&str, Body); 18] = [
     ("sort_key", |call, arguments| key(call, arguments, 0)),
     ("type_cast", cast),
     ("type_json", json),
@@ -55,6 +55,12 @@ pub(in crate::extensions) const FUNCTIONS: [(&str, Body); 12] = [
     ("type_out", |_, arguments| Ok(Value::text(text(arguments, 0)))),
     ("type_send", |call, arguments| Ok(forms::sendable(type_at(call, 0), &value_at(arguments, 0))?.into_owned())),
     ("type_cmp", |call, arguments| Ok(Value::Int4(order(call, arguments, (0, 1))? as i32))),
+    ("type_eq", |call, arguments| Ok(Value::Bool(order(call, arguments, (0, 1))?.is_eq()))),
+    ("type_ne", |call, arguments| Ok(Value::Bool(order(call, arguments, (0, 1))?.is_ne()))),
+    ("type_lt", |call, arguments| Ok(Value::Bool(order(call, arguments, (0, 1))?.is_lt()))),
+    ("type_le", |call, arguments| Ok(Value::Bool(order(call, arguments, (0, 1))?.is_le()))),
+    ("type_gt", |call, arguments| Ok(Value::Bool(order(call, arguments, (0, 1))?.is_gt()))),
+    ("type_ge", |call, arguments| Ok(Value::Bool(order(call, arguments, (0, 1))?.is_ge()))),
 ];
 
 impl Function {
@@ -142,8 +148,11 @@ fn json(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 fn fold_wide(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut value = value_at(arguments, 0);
-    let letter = |letter: char| if letter.is_ascii() { letter } else { citext::fold_letter(letter) };
-    let fold = |_: &BaseType, text: &str| Ok(Some(Value::Text(text.chars().map(letter).collect())));
+    let fold = |base: &BaseType, text: &str| {
+        let lower = (base.sort_key)(text)?;
+        let letters = text.chars().zip(lower.chars()).map(|(own, lower)| if own.is_ascii() { own } else { lower });
+        Ok(Some(Value::Text(letters.collect())))
+    };
     forms::change_each(type_at(call, 0), &mut value, &fold, key_type)?;
     Ok(value)
 }

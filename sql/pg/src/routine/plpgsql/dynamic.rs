@@ -29,6 +29,7 @@ use crate::{
     parse::{
         parsed::{not_yet, parse, quoted, table_name},
         plpgsql::inline_code,
+        settings,
         walk::{each_node, visit},
     },
     routine::{
@@ -36,7 +37,7 @@ use crate::{
         frame::{Frame, command_name},
         stack::StackGuard,
     },
-    runtime::{may_contain_time, setting_spelling},
+    runtime::may_contain_time,
 };
 
 /// The most statements of EXECUTE that are kept for one version of the catalog.
@@ -169,7 +170,7 @@ fn utility(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[Typed], may_co
             let text = match show.name.as_deref().unwrap_or_default() {
                 "all" => "SELECT name, setting, short_desc AS description FROM pg_catalog.pg_settings".to_owned(),
                 name => {
-                    let column = quoted(setting_spelling(name));
+                    let column = quoted(settings::spelling(name));
                     format!("SELECT pg_catalog.current_setting('{}') AS {column}", name.replace('\'', "''"))
                 }
             };
