@@ -93,12 +93,12 @@ pub struct Scope(pub(crate) Option<usize>);
 #[derive(Debug)]
 pub(crate) struct Name {
     pub text: String,
-    pub meaning: Meaning,
+    pub meaning: NameTarget,
     pub outer: Scope,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Meaning {
+pub(crate) enum NameTarget {
     Variable(VariableId),
     Block,
     Loop,
@@ -283,7 +283,7 @@ impl Program {
         for (_, name) in self.visible(scope) {
             let is_part = |at: usize| parts.get(at) == Some(&name.text.as_str());
             match name.meaning {
-                Meaning::Variable(id) => {
+                NameTarget::Variable(id) => {
                     let ends_at = |at: usize| parts.len() == at + 1 || self.variables[id].data_type.is_row();
                     if is_part(0) && ends_at(0) {
                         return Some((id, 1));
@@ -300,7 +300,7 @@ impl Program {
 
 /// A point of a program, as the CONTEXT of an error shows it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Place {
+pub(crate) struct SourcePosition {
     /// The line of the body, from 1; 0 outside of all statements.
     pub line: u32,
     /// What the function is doing, such as `at RAISE`.
@@ -309,8 +309,8 @@ pub(crate) struct Place {
 
 #[derive(Debug)]
 pub(crate) struct Statement {
-    pub place: Place,
-    pub kind: Kind,
+    pub place: SourcePosition,
+    pub kind: StatementKind,
 }
 
 #[derive(Debug, Default)]
@@ -417,7 +417,7 @@ pub(crate) struct Fetch {
 }
 
 #[derive(Debug)]
-pub(crate) enum Kind {
+pub(crate) enum StatementKind {
     Block(Box<Block>),
     Assign(Target, Sql),
     If(Branches),
@@ -460,13 +460,13 @@ pub(crate) enum Kind {
 }
 
 impl Statement {
-    pub fn new(line: u32, kind: Kind) -> Self {
+    pub fn new(line: u32, kind: StatementKind) -> Self {
         let activity = match &kind {
-            Kind::Block(_) => "at statement block",
-            Kind::Assign(..) => "at assignment",
-            Kind::If(_) => "at IF",
-            Kind::Case(..) => "at CASE",
-            Kind::Loop(repeated) => match repeated.head {
+            StatementKind::Block(_) => "at statement block",
+            StatementKind::Assign(..) => "at assignment",
+            StatementKind::If(_) => "at IF",
+            StatementKind::Case(..) => "at CASE",
+            StatementKind::Loop(repeated) => match repeated.head {
                 LoopHead::Endless => "at LOOP",
                 LoopHead::While(_) => "at WHILE",
                 LoopHead::Integers(_) => "at FOR with integer loop variable",
@@ -475,27 +475,27 @@ impl Statement {
                 LoopHead::Cursor { .. } => "at FOR over cursor",
                 LoopHead::Elements { .. } => "at FOREACH over array",
             },
-            Kind::Exit { continues: true, .. } => "at CONTINUE",
-            Kind::Exit { .. } => "at EXIT",
-            Kind::Return(_) => "at RETURN",
-            Kind::ReturnNext(_) => "at RETURN NEXT",
-            Kind::ReturnQuery(_) => "at RETURN QUERY",
-            Kind::Raise(_) => "at RAISE",
-            Kind::Assert(..) => "at ASSERT",
-            Kind::Execute(Query::Static(_), _) => "at SQL statement",
-            Kind::Execute(..) => "at EXECUTE",
-            Kind::Perform(_) => "at PERFORM",
-            Kind::Call(_) => "at CALL",
-            Kind::Do(_) => "at DO",
-            Kind::Diagnostics { is_stacked: true, .. } => "at GET STACKED DIAGNOSTICS",
-            Kind::Diagnostics { .. } => "at GET DIAGNOSTICS",
-            Kind::OpenBound { .. } | Kind::Open { .. } => "at OPEN",
-            Kind::Fetch(fetch) if fetch.into.is_some() => "at FETCH",
-            Kind::Fetch(_) => "at MOVE",
-            Kind::Close(_) => "at CLOSE",
-            Kind::EndTransaction { commits: true, .. } => "at COMMIT",
-            Kind::EndTransaction { .. } => "at ROLLBACK",
+            StatementKind::Exit { continues: true, .. } => "at CONTINUE",
+            StatementKind::Exit { .. } => "at EXIT",
+            StatementKind::Return(_) => "at RETURN",
+            StatementKind::ReturnNext(_) => "at RETURN NEXT",
+            StatementKind::ReturnQuery(_) => "at RETURN QUERY",
+            StatementKind::Raise(_) => "at RAISE",
+            StatementKind::Assert(..) => "at ASSERT",
+            StatementKind::Execute(Query::Static(_), _) => "at SQL statement",
+            StatementKind::Execute(..) => "at EXECUTE",
+            StatementKind::Perform(_) => "at PERFORM",
+            StatementKind::Call(_) => "at CALL",
+            StatementKind::Do(_) => "at DO",
+            StatementKind::Diagnostics { is_stacked: true, .. } => "at GET STACKED DIAGNOSTICS",
+            StatementKind::Diagnostics { .. } => "at GET DIAGNOSTICS",
+            StatementKind::OpenBound { .. } | StatementKind::Open { .. } => "at OPEN",
+            StatementKind::Fetch(fetch) if fetch.into.is_some() => "at FETCH",
+            StatementKind::Fetch(_) => "at MOVE",
+            StatementKind::Close(_) => "at CLOSE",
+            StatementKind::EndTransaction { commits: true, .. } => "at COMMIT",
+            StatementKind::EndTransaction { .. } => "at ROLLBACK",
         };
-        Statement { place: Place { line, activity }, kind }
+        Statement { place: SourcePosition { line, activity }, kind }
     }
 }

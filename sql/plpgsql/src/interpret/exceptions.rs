@@ -1,12 +1,12 @@
 //! Raising and catching errors (manual, 43.6.8 and 43.9).
 
 use super::{
-    Flow, Interpreter,
+    ControlFlow, Interpreter,
     host::{Constant, Host},
     stack::call_stack,
 };
 use crate::{
-    program::{Block, Diagnostic, Exceptions, Handler, Place, Raise, Sql, Target},
+    program::{Block, Diagnostic, Exceptions, Handler, Raise, SourcePosition, Sql, Target},
     report::{Item, Level, Report, state},
 };
 
@@ -16,7 +16,7 @@ pub(super) struct CaughtError<E> {
     /// The error's items, with the whole call stack.
     report: Report,
     /// Where the error arose in the function that has caught it.
-    place: Place,
+    place: SourcePosition,
 }
 
 impl Handler {
@@ -31,7 +31,7 @@ impl Handler {
 
 impl<H: Host> Interpreter<'_, H> {
     /// Runs the body of a block in a subtransaction, and after an error the handler that catches it.
-    pub(super) fn with_handlers(&mut self, block: &Block, exceptions: &Exceptions) -> Result<Flow, H::Error> {
+    pub(super) fn with_handlers(&mut self, block: &Block, exceptions: &Exceptions) -> Result<ControlFlow, H::Error> {
         self.go(block.line, "during statement block entry");
         let handle = self.host.begin_subtransaction()?;
         let error = match self.statements(&block.body) {

@@ -1,16 +1,16 @@
 //! Loops (manual, 43.6.5 to 43.6.7 and 43.7.4).
 
 use super::{
-    Flow, Interpreter,
+    ControlFlow, Interpreter,
     host::{Constant, Host},
 };
 use crate::{
-    program::{Destination, IntegerRange, Loop, LoopHead, Place},
+    program::{Destination, IntegerRange, Loop, LoopHead, SourcePosition},
     report::state,
 };
 
 impl<H: Host> Interpreter<'_, H> {
-    pub(super) fn repeat(&mut self, repeated: &Loop, place: Place) -> Result<Flow, H::Error> {
+    pub(super) fn repeat(&mut self, repeated: &Loop, place: SourcePosition) -> Result<ControlFlow, H::Error> {
         let (flow, has_run) = match &repeated.head {
             LoopHead::Endless => return Ok(self.iterate(repeated, place, |_| Ok(true))?.0),
             LoopHead::While(condition) => {
@@ -49,26 +49,31 @@ impl<H: Host> Interpreter<'_, H> {
     fn iterate(
         &mut self,
         repeated: &Loop,
-        place: Place,
+        place: SourcePosition,
         mut advance: impl FnMut(&mut Self) -> Result<bool, H::Error>,
-    ) -> Result<(Flow, bool), H::Error> {
+    ) -> Result<(ControlFlow, bool), H::Error> {
         let mut has_run = false;
         loop {
             self.step(place)?;
             if !advance(self)? {
-                return Ok((Flow::Next, has_run));
+                return Ok((ControlFlow::Next, has_run));
             }
             has_run = true;
             match self.statements(&repeated.body)? {
-                Flow::Next => {}
-                Flow::Continue(label) if label == repeated.label => {}
-                Flow::Exit(label) if label == repeated.label => return Ok((Flow::Next, true)),
+                ControlFlow::Next => {}
+                ControlFlow::Continue(label) if label == repeated.label => {}
+                ControlFlow::Exit(label) if label == repeated.label => return Ok((ControlFlow::Next, true)),
                 outward => return Ok((outward, true)),
             }
         }
     }
 
-    fn over_integers(&mut self, repeated: &Loop, place: Place, range: &IntegerRange) -> Result<(Flow, bool), H::Error> {
+    fn over_integers(
+        &mut self,
+        repeated: &Loop,
+        place: SourcePosition,
+        range: &IntegerRange,
+    ) -> Result<(ControlFlow, bool), H::Error> {
         let mut next = Some(self.integer(&range.first, "lower bound of FOR loop cannot be null")?);
         let last = self.integer(&range.last, "upper bound of FOR loop cannot be null")?;
         let step =
@@ -88,10 +93,10 @@ impl<H: Host> Interpreter<'_, H> {
     fn over_rows(
         &mut self,
         repeated: &Loop,
-        place: Place,
+        place: SourcePosition,
         mut rows: H::Rows,
         destination: &Destination,
-    ) -> Result<(Flow, bool), H::Error> {
+    ) -> Result<(ControlFlow, bool), H::Error> {
         let outcome = self.iterate(repeated, place, |this| this.host.next_row(&mut rows, destination));
         self.host.close_rows(rows);
         outcome

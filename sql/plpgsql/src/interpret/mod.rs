@@ -14,7 +14,7 @@ use self::{
     stack::{Activation, StackEntry},
 };
 use crate::{
-    program::{Block, Branches, Kind, Label, Place, Program, Sql, Statement, Target},
+    program::{Block, Branches, Label, Program, SourcePosition, Sql, Statement, StatementKind, Target},
     report::{Item, Report, state},
 };
 
@@ -43,7 +43,7 @@ pub fn run<H: Host>(program: &Program, name: &Rc<str>, host: &mut H) -> Result<(
 
 /// Where execution goes on after a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Flow {
+enum ControlFlow {
     Next,
     Exit(Label),
     Continue(Label),
@@ -72,7 +72,7 @@ impl<H: Host> Interpreter<'_, H> {
         self.set_found(false);
         let flow = self.block(&program.body)?;
         self.go(0, "");
-        if let Some(message) = program.missing_return.filter(|_| flow != Flow::Return) {
+        if let Some(message) = program.missing_return.filter(|_| flow != ControlFlow::Return) {
             return Err(Self::error(state::NO_RETURN_STATEMENT, message));
         }
         self.go(0, "while casting return value to function's return type");
@@ -84,11 +84,11 @@ impl<H: Host> Interpreter<'_, H> {
     }
 
     fn go(&self, line: u32, activity: &'static str) {
-        self.activation.place.set(Place { line, activity });
+        self.activation.place.set(SourcePosition { line, activity });
     }
 
     /// Begins a statement or an iteration.
-    fn step(&mut self, place: Place) -> Result<(), H::Error> {
+    fn step(&mut self, place: SourcePosition) -> Result<(), H::Error> {
         self.activation.place.set(place);
         self.steps = self.steps.wrapping_add(1);
         if self.steps.is_multiple_of(STEPS_PER_CHECK) { self.host.check_interrupts() } else { Ok(()) }
@@ -108,7 +108,7 @@ impl<H: Host> Interpreter<'_, H> {
         self.host.text(&value)
     }
 
-    fn block(&mut self, block: &Block) -> Result<Flow, H::Error> {
+    fn block(&mut self, block: &Block) -> Result<ControlFlow, H::Error> {
         let program = self.program;
         for &id in &block.variables {
             let (variable, target) = (&program.variables[id], Target::whole(id));
@@ -123,62 +123,62 @@ impl<H: Host> Interpreter<'_, H> {
             Some(exceptions) => self.with_handlers(block, exceptions)?,
             None => self.statements(&block.body)?,
         };
-        Ok(if flow == Flow::Exit(block.label) { Flow::Next } else { flow })
+        Ok(if flow == ControlFlow::Exit(block.label) { ControlFlow::Next } else { flow })
     }
 
-    fn statements(&mut self, statements: &[Statement]) -> Result<Flow, H::Error> {
+    fn statements(&mut self, statements: &[Statement]) -> Result<ControlFlow, H::Error> {
         for statement in statements {
             self.step(statement.place)?;
             let flow = self.statement(&statement.kind, statement.place)?;
-            if flow != Flow::Next {
+            if flow != ControlFlow::Next {
                 return Ok(flow);
             }
         }
-        Ok(Flow::Next)
+        Ok(ControlFlow::Next)
     }
 
-    fn statement(&mut self, kind: &Kind, place: Place) -> Result<Flow, H::Error> {
+    fn statement(&mut self, kind: &StatementKind, place: SourcePosition) -> Result<ControlFlow, H::Error> {
         let done = match kind {
-            Kind::Block(block) => return self.block(block),
-            Kind::If(branches) => return Ok(self.branch(branches)?.unwrap_or(Flow::Next)),
-            Kind::Case(operand, branches) => {
+            StatementKind::Block(block) => return self.block(block),
+            StatementKind::If(branches) => return Ok(self.branch(branches)?.unwrap_or(ControlFlow::Next)),
+            StatementKind::Case(operand, branches) => {
                 if let Some((variable, value)) = operand {
                     self.host.assign_expression(&Target::whole(*variable), value)?;
                 }
                 return self.branch(branches)?.ok_or_else(Self::case_not_found);
             }
-            Kind::Loop(repeated) => return self.repeat(repeated, place),
-            Kind::Exit { label, continues, condition } => {
+            StatementKind::Loop(repeated) => return self.repeat(repeated, place),
+            StatementKind::Exit { label, continues, condition } => {
                 let leaves = condition.as_ref().map_or(Ok(true), |condition| self.host.is_true(condition))?;
-                let flow = if *continues { Flow::Continue(*label) } else { Flow::Exit(*label) };
-                return Ok(if leaves { flow } else { Flow::Next });
+                let flow = if *continues { ControlFlow::Continue(*label) } else { ControlFlow::Exit(*label) };
+                return Ok(if leaves { flow } else { ControlFlow::Next });
             }
-            Kind::Return(expression) => {
+            StatementKind::Return(expression) => {
                 self.result = expression.as_ref().map(|expression| self.host.evaluate(expression)).transpose()?;
                 self.result.iter().try_for_each(|value| self.host.check_result(value))?;
-                return Ok(Flow::Return);
+                return Ok(ControlFlow::Return);
             }
-            Kind::Assign(target, expression) => self.host.assign_expression(target, expression),
-            Kind::ReturnNext(expression) => self.host.return_next(expression.as_ref()),
-            Kind::ReturnQuery(query) => self.return_query(query),
-            Kind::Raise(raise) => self.raise(raise),
-            Kind::Assert(condition, message) => self.assert(condition, message.as_ref()),
-            Kind::Execute(query, into) => self.execute(query, into.as_ref()),
-            Kind::Perform(query) => self.perform(query),
-            Kind::Call(statement) => self.host.call(statement),
-            Kind::Do(statement) => self.host.execute(&host::Command::Static(statement), None).map(drop),
-            Kind::Diagnostics { is_stacked, items } => self.diagnostics(*is_stacked, items),
-            Kind::OpenBound { cursor, arguments } => self.open_bound(*cursor, arguments).map(drop),
-            Kind::Open { cursor, scroll, query } => self.open(*cursor, *scroll, query),
-            Kind::Fetch(fetch) => self.fetch(fetch),
-            Kind::Close(cursor) => self.cursor_name(*cursor).and_then(|name| self.host.close_cursor(&name)),
-            Kind::EndTransaction { commits, chains } => self.host.end_transaction(*commits, *chains),
+            StatementKind::Assign(target, expression) => self.host.assign_expression(target, expression),
+            StatementKind::ReturnNext(expression) => self.host.return_next(expression.as_ref()),
+            StatementKind::ReturnQuery(query) => self.return_query(query),
+            StatementKind::Raise(raise) => self.raise(raise),
+            StatementKind::Assert(condition, message) => self.assert(condition, message.as_ref()),
+            StatementKind::Execute(query, into) => self.execute(query, into.as_ref()),
+            StatementKind::Perform(query) => self.perform(query),
+            StatementKind::Call(statement) => self.host.call(statement),
+            StatementKind::Do(statement) => self.host.execute(&host::Command::Static(statement), None).map(drop),
+            StatementKind::Diagnostics { is_stacked, items } => self.diagnostics(*is_stacked, items),
+            StatementKind::OpenBound { cursor, arguments } => self.open_bound(*cursor, arguments).map(drop),
+            StatementKind::Open { cursor, scroll, query } => self.open(*cursor, *scroll, query),
+            StatementKind::Fetch(fetch) => self.fetch(fetch),
+            StatementKind::Close(cursor) => self.cursor_name(*cursor).and_then(|name| self.host.close_cursor(&name)),
+            StatementKind::EndTransaction { commits, chains } => self.host.end_transaction(*commits, *chains),
         };
-        done.map(|()| Flow::Next)
+        done.map(|()| ControlFlow::Next)
     }
 
     /// Runs the first arm whose condition is true, or else the ELSE part. Returns `None` if nothing ran.
-    fn branch(&mut self, branches: &Branches) -> Result<Option<Flow>, H::Error> {
+    fn branch(&mut self, branches: &Branches) -> Result<Option<ControlFlow>, H::Error> {
         for (condition, body) in &branches.arms {
             if self.host.is_true(condition)? {
                 return self.statements(body).map(Some);

@@ -8,7 +8,7 @@ use std::{
     rc::Rc,
 };
 
-use crate::program::{Place, SqlMode};
+use crate::program::{SourcePosition, SqlMode};
 
 thread_local! {
     static STACK: RefCell<Vec<Entry>> = const { RefCell::new(Vec::new()) };
@@ -23,13 +23,13 @@ enum Entry {
 pub(super) struct Activation {
     /// The function's name with the types of its arguments.
     pub name: Rc<str>,
-    pub place: Cell<Place>,
+    pub place: Cell<SourcePosition>,
 }
 
 impl Activation {
     /// Returns the call's line in the CONTEXT of an error.
     pub fn describe(&self) -> String {
-        let (Place { line, activity }, name) = (self.place.get(), &self.name);
+        let (SourcePosition { line, activity }, name) = (self.place.get(), &self.name);
         match (line, activity) {
             (_, "") => format!("PL/pgSQL function {name}"),
             (0, _) => format!("PL/pgSQL function {name} {activity}"),

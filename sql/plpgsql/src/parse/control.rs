@@ -2,12 +2,14 @@
 
 use super::{Parser, Result};
 use crate::{
-    program::{Branches, Destination, IntegerRange, Kind, Loop, LoopHead, Meaning, Query, SqlMode, Type, TypeClass},
+    program::{
+        Branches, Destination, IntegerRange, Loop, LoopHead, NameTarget, Query, SqlMode, StatementKind, Type, TypeClass,
+    },
     report::{Report, state},
 };
 
 impl Parser<'_> {
-    pub(super) fn if_statement(&mut self) -> Result<Kind> {
+    pub(super) fn if_statement(&mut self) -> Result<StatementKind> {
         let mut arms = Vec::new();
         while arms.is_empty() || self.eat("elsif") || self.eat("elseif") {
             let condition = self.expression(&["then"])?;
@@ -17,11 +19,11 @@ impl Parser<'_> {
         let otherwise = if self.eat("else") { Some(self.statements()?) } else { None };
         self.expect("end")?;
         self.expect("if")?;
-        Ok(Kind::If(Branches { arms, otherwise }))
+        Ok(StatementKind::If(Branches { arms, otherwise }))
     }
 
     /// Parses CASE. An operand is assigned to a hidden variable, which each arm compares with its values by IN.
-    pub(super) fn case_statement(&mut self) -> Result<Kind> {
+    pub(super) fn case_statement(&mut self) -> Result<StatementKind> {
         let (outer, mut operand, mut arms) = (self.scope, None, Vec::new());
         let hidden = format!("__Case__Variable_{}__", self.program.variables.len());
         if self.peek() != "when" {
@@ -41,23 +43,27 @@ impl Parser<'_> {
         self.expect("end")?;
         self.expect("case")?;
         self.scope = outer;
-        Ok(Kind::Case(operand, Branches { arms, otherwise }))
+        Ok(StatementKind::Case(operand, Branches { arms, otherwise }))
     }
 
     /// Parses the rest of EXIT or CONTINUE, and finds the block or the loop that it refers to.
-    pub(super) fn exit(&mut self, continues: bool) -> Result<Kind> {
+    pub(super) fn exit(&mut self, continues: bool) -> Result<StatementKind> {
         let at = self.at;
         let name = if self.is_name(at) { Some(self.name()?) } else { None };
         let found = self.program.visible(self.scope).find(|(_, entry)| match name {
-            Some(name) => entry.text == name && !matches!(entry.meaning, Meaning::Variable(_)),
-            None => entry.meaning == Meaning::Loop,
+            Some(name) => entry.text == name && !matches!(entry.meaning, NameTarget::Variable(_)),
+            None => entry.meaning == NameTarget::Loop,
         });
         let (at, message) = match (found.map(|(label, entry)| (label, entry.meaning)), name) {
-            (Some((_, Meaning::Block)), Some(name)) if continues => {
+            (Some((_, NameTarget::Block)), Some(name)) if continues => {
                 (at, format!("block label \"{name}\" cannot be used in CONTINUE"))
             }
             (Some((label, _)), _) => {
-                return Ok(Kind::Exit { label, continues, condition: self.optional_expression("when", &[";"])? });
+                return Ok(StatementKind::Exit {
+                    label,
+                    continues,
+                    condition: self.optional_expression("when", &[";"])?,
+                });
             }
             (None, Some(name)) => {
                 (at, format!("there is no label \"{name}\" attached to any block or loop enclosing this statement"))
@@ -70,7 +76,7 @@ impl Parser<'_> {
 
     /// Parses a loop of any kind.
     pub(super) fn repetition(&mut self, label: &str) -> Result<Loop> {
-        let label = self.enter(label, Meaning::Loop);
+        let label = self.enter(label, NameTarget::Loop);
         let head = if self.eat("while") {
             LoopHead::While(self.expression(&["loop"])?)
         } else if self.eat("for") {

@@ -2,7 +2,7 @@
 
 use super::{Parser, Result};
 use crate::{
-    program::{Direction, Fetch, Kind, Sql, Type, VariableId},
+    program::{Direction, Fetch, Sql, StatementKind, Type, VariableId},
     report::state,
 };
 
@@ -24,16 +24,16 @@ impl Parser<'_> {
         Err(self.error_at(self.at, state::DATATYPE_MISMATCH, message))
     }
 
-    pub(super) fn open(&mut self) -> Result<Kind> {
+    pub(super) fn open(&mut self) -> Result<StatementKind> {
         let cursor = self.cursor_variable()?;
         if self.program.variables[cursor].cursor.is_some() {
-            return Ok(Kind::OpenBound { cursor, arguments: self.cursor_arguments(cursor)? });
+            return Ok(StatementKind::OpenBound { cursor, arguments: self.cursor_arguments(cursor)? });
         }
         let scroll = self.scroll_option()?;
         if !self.eat("for") {
             return Err(self.error_near(self.at, "syntax error, expected \"FOR\""));
         }
-        Ok(Kind::Open { cursor, scroll, query: self.query(";")? })
+        Ok(StatementKind::Open { cursor, scroll, query: self.query(";")? })
     }
 
     /// Parses the arguments of a bound cursor, by position or by name. Returns them in the order of its parameters.
@@ -73,7 +73,7 @@ impl Parser<'_> {
     }
 
     /// Parses the rest of FETCH or MOVE.
-    pub(super) fn fetch(&mut self, is_move: bool) -> Result<Kind> {
+    pub(super) fn fetch(&mut self, is_move: bool) -> Result<StatementKind> {
         let start = self.at - 1;
         let (direction, count, expression) = self.direction()?;
         if self.at > start + 1 && !BEFORE_CURSOR.contains(&self.peek()) {
@@ -87,7 +87,7 @@ impl Parser<'_> {
             let message = "FETCH statement cannot return multiple rows";
             return Err(self.error_at(start, state::FEATURE_NOT_SUPPORTED, message));
         }
-        Ok(Kind::Fetch(Box::new(Fetch { cursor, direction, count, expression, into })))
+        Ok(StatementKind::Fetch(Box::new(Fetch { cursor, direction, count, expression, into })))
     }
 
     /// Parses a direction. Returns it with its distance, or with the expression that computes the distance.

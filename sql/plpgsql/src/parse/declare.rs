@@ -2,7 +2,7 @@
 
 use super::{Parser, Result, TokenKind, TypeName};
 use crate::{
-    program::{Block, BoundCursor, Exceptions, Handler, Label, Meaning, Type, VariableId},
+    program::{Block, BoundCursor, Exceptions, Handler, Label, NameTarget, Type, VariableId},
     report::state,
 };
 
@@ -35,7 +35,7 @@ impl<'a> Parser<'a> {
     }
 
     pub(super) fn block(&mut self, label: &str) -> Result<Block> {
-        let (label, mut variables) = (self.enter(label, Meaning::Block), Vec::new());
+        let (label, mut variables) = (self.enter(label, NameTarget::Block), Vec::new());
         let has_declarations = self.eat("declare");
         while has_declarations && self.peek() != "begin" {
             if self.peek() == "<<" {
@@ -80,7 +80,7 @@ impl<'a> Parser<'a> {
                 return Err(if parts.is_empty() { self.syntax_error() } else { error });
             };
             self.at += 2 * parts.len() - 1;
-            self.add_name(name, Meaning::Variable(id));
+            self.add_name(name, NameTarget::Variable(id));
             return Ok(None);
         }
         let is_cursor = matches!(self.peek(), "cursor" | "scroll" | "no");
@@ -126,7 +126,7 @@ impl<'a> Parser<'a> {
     fn cursor_declaration(&mut self, name: &str) -> Result<VariableId> {
         let scroll = self.scroll_option()?;
         self.expect("cursor")?;
-        let (label, mut parameters) = (self.enter(name, Meaning::Block), Vec::new());
+        let (label, mut parameters) = (self.enter(name, NameTarget::Block), Vec::new());
         while self.eat(if parameters.is_empty() { "(" } else { "," }) {
             let parameter = self.new_name()?;
             let data_type = self.data_type(parameter)?;

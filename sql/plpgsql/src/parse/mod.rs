@@ -14,7 +14,7 @@ mod tests;
 use std::ops::Range;
 
 use crate::{
-    program::{Label, Meaning, Name, Options, Program, Scope, Sql, Type, Variable, VariableConflict, VariableId},
+    program::{Label, Name, NameTarget, Options, Program, Scope, Sql, Type, Variable, VariableConflict, VariableId},
     report::{Item, Report, state},
 };
 
@@ -171,7 +171,7 @@ struct Parser<'a> {
 impl<'a> Parser<'a> {
     fn function(&mut self) -> Result<()> {
         let signature = self.signature;
-        self.enter(&signature.name, Meaning::Block);
+        self.enter(&signature.name, NameTarget::Block);
         for parameter in &signature.parameters {
             let id = self.new_variable(parameter.names.last().map_or("", String::as_str), parameter.data_type);
             for name in &parameter.names {
@@ -179,7 +179,7 @@ impl<'a> Parser<'a> {
                     let message = format!("parameter name \"{name}\" used more than once");
                     return Err(Report::new(state::INVALID_FUNCTION_DEFINITION, message));
                 }
-                self.add_name(name, Meaning::Variable(id));
+                self.add_name(name, NameTarget::Variable(id));
             }
         }
         self.program.found = self.declare("found", Type::BOOLEAN);
@@ -311,13 +311,13 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn add_name(&mut self, text: &str, meaning: Meaning) {
+    fn add_name(&mut self, text: &str, meaning: NameTarget) {
         self.program.names.push(Name { text: text.to_owned(), meaning, outer: self.scope });
         self.scope = Scope(Some(self.program.names.len() - 1));
     }
 
     /// Begins the scope of a block or a loop.
-    fn enter(&mut self, label: &str, meaning: Meaning) -> Label {
+    fn enter(&mut self, label: &str, meaning: NameTarget) -> Label {
         self.add_name(label, meaning);
         self.program.names.len() - 1
     }
@@ -328,7 +328,7 @@ impl<'a> Parser<'a> {
 
     fn is_declared_here(&self, name: &str) -> bool {
         let visible = self.program.visible(self.scope);
-        visible.take_while(|(_, it)| matches!(it.meaning, Meaning::Variable(_))).any(|(_, it)| it.text == name)
+        visible.take_while(|(_, it)| matches!(it.meaning, NameTarget::Variable(_))).any(|(_, it)| it.text == name)
     }
 
     /// Adds a variable that no name refers to yet.
@@ -347,7 +347,7 @@ impl<'a> Parser<'a> {
 
     fn declare(&mut self, name: &str, data_type: Type) -> VariableId {
         let id = self.new_variable(name, data_type);
-        self.add_name(name, Meaning::Variable(id));
+        self.add_name(name, NameTarget::Variable(id));
         id
     }
 

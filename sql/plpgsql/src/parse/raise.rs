@@ -2,7 +2,7 @@
 
 use super::{Parser, Result, TokenKind};
 use crate::{
-    program::{Diagnostic, Kind, Raise},
+    program::{Diagnostic, Raise, StatementKind},
     report::{Item, Level, Report, state},
 };
 
@@ -63,10 +63,10 @@ impl Parser<'_> {
         choices.iter().copied().find(|(keyword, _)| self.eat(keyword))
     }
 
-    pub(super) fn raise(&mut self) -> Result<Kind> {
+    pub(super) fn raise(&mut self) -> Result<StatementKind> {
         let mut raise = Raise::default();
         if self.peek() == ";" {
-            return Ok(Kind::Raise(Box::new(raise)));
+            return Ok(StatementKind::Raise(Box::new(raise)));
         }
         raise.level = self.choice(&LEVELS).and_then(|(_, level)| level);
         let token = self.token(self.at);
@@ -96,11 +96,11 @@ impl Parser<'_> {
             let how = if placeholders > raise.arguments.len() { "few" } else { "many" };
             return Err(Report::new(state::SYNTAX_ERROR, format!("too {how} parameters specified for RAISE")));
         }
-        Ok(Kind::Raise(Box::new(raise)))
+        Ok(StatementKind::Raise(Box::new(raise)))
     }
 
     /// Parses the rest of GET DIAGNOSTICS.
-    pub(super) fn diagnostics(&mut self) -> Result<Kind> {
+    pub(super) fn diagnostics(&mut self) -> Result<StatementKind> {
         let (start, mut items) = (self.at - 1, Vec::new());
         let is_stacked = !self.eat("current") && self.eat("stacked");
         self.expect("diagnostics")?;
@@ -130,6 +130,6 @@ impl Parser<'_> {
                 format!("diagnostics item {} is not allowed in GET {area} DIAGNOSTICS", keyword.to_uppercase());
             return Err(self.error_at(start, state::SYNTAX_ERROR, message));
         }
-        Ok(Kind::Diagnostics { is_stacked, items })
+        Ok(StatementKind::Diagnostics { is_stacked, items })
     }
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::{Parser, Result};
 use crate::{
-    program::{Destination, IntoClause, Kind, Query, Sql, SqlMode, Step, Subscript, Target},
+    program::{Destination, IntoClause, Query, Sql, SqlMode, StatementKind, Step, Subscript, Target},
     report::{Report, state},
 };
 
@@ -97,26 +97,26 @@ impl Parser<'_> {
     }
 
     /// Parses the rest of an EXECUTE statement. Its INTO may come before or behind USING.
-    pub(super) fn execute(&mut self) -> Result<Kind> {
+    pub(super) fn execute(&mut self) -> Result<StatementKind> {
         let text = self.expression(&["into", "using", ";"])?;
         let before = self.optional_into()?;
         let using = self.using_clause(&[",", "into", ";"])?;
         let into = if before.is_some() { before } else { self.optional_into()? };
-        Ok(Kind::Execute(Query::Dynamic { text, using }, into))
+        Ok(StatementKind::Execute(Query::Dynamic { text, using }, into))
     }
 
     /// Parses PERFORM, which is a SELECT under another keyword.
-    pub(super) fn perform(&mut self) -> Result<Kind> {
+    pub(super) fn perform(&mut self) -> Result<StatementKind> {
         const KEYWORD: &str = "perform";
         let tokens = self.tokens_until(&[";"], SqlMode::Statement)?;
         let start = self.token(tokens.start).span.start;
         let text = format!("SELECT{}", self.text(tokens).get(KEYWORD.len()..).unwrap_or_default());
         let sql = self.new_sql(&text, SqlMode::Statement);
-        self.checked(sql, start + 1).map(Kind::Perform)
+        self.checked(sql, start + 1).map(StatementKind::Perform)
     }
 
     /// Parses an SQL statement that stands alone, and takes PL/pgSQL's INTO clause out of it.
-    pub(super) fn plain_statement(&mut self) -> Result<Kind> {
+    pub(super) fn plain_statement(&mut self) -> Result<StatementKind> {
         let (first, mut into, mut blanks) = (self.at, None, 0..0);
         let kind = self.keyword(first + if self.keyword(first + 1) == "or" { 3 } else { 1 });
         let is_routine = self.peek() == "create" && matches!(kind, "function" | "procedure");
@@ -151,7 +151,7 @@ impl Parser<'_> {
             None => self.source[start..end].to_owned(),
         };
         let sql = self.new_sql(text.trim_end(), SqlMode::Statement);
-        Ok(Kind::Execute(Query::Static(self.checked(sql, start)?), into))
+        Ok(StatementKind::Execute(Query::Static(self.checked(sql, start)?), into))
     }
 
     fn optional_into(&mut self) -> Result<Option<IntoClause>> {
@@ -195,7 +195,7 @@ impl Parser<'_> {
         Ok(Target { variable, path: parts[used..].iter().map(|field| Step::Field((*field).to_owned())).collect() })
     }
 
-    pub(super) fn assignment(&mut self) -> Result<Kind> {
+    pub(super) fn assignment(&mut self) -> Result<StatementKind> {
         let first = self.at;
         let mut target = self.named_target()?;
         loop {
@@ -213,7 +213,7 @@ impl Parser<'_> {
             self.expect("=")?;
         }
         let value = self.tokens_until(&[";"], SqlMode::Assignment)?;
-        Ok(Kind::Assign(target, self.sql_from(first..value.end, value.start, SqlMode::Assignment)?))
+        Ok(StatementKind::Assign(target, self.sql_from(first..value.end, value.start, SqlMode::Assignment)?))
     }
 
     /// Parses a subscript behind its opening bracket.

@@ -2,7 +2,7 @@
 
 use super::{MAX_NESTING, Parser, Result, Returns};
 use crate::{
-    program::{Kind, Statement},
+    program::{Statement, StatementKind},
     report::{Item, Report, state},
 };
 
@@ -35,20 +35,20 @@ impl Parser<'_> {
         let label = self.label()?;
         let line = self.line_of(self.at);
         let kind = match self.peek() {
-            "declare" | "begin" => Kind::Block(Box::new(self.block(label)?)),
-            "loop" | "while" | "for" | "foreach" => Kind::Loop(Box::new(self.repetition(label)?)),
+            "declare" | "begin" => StatementKind::Block(Box::new(self.block(label)?)),
+            "loop" | "while" | "for" | "foreach" => StatementKind::Loop(Box::new(self.repetition(label)?)),
             _ if !label.is_empty() => return Err(self.syntax_error()),
             _ if self.is_assignment() => self.assignment()?,
             "perform" => self.perform()?,
-            "call" => Kind::Call(self.sql_statement(";")?),
-            "do" => Kind::Do(self.sql_statement(";")?),
+            "call" => StatementKind::Call(self.sql_statement(";")?),
+            "do" => StatementKind::Do(self.sql_statement(";")?),
             _ => self.keyword_statement()?,
         };
         Ok(Statement::new(line, kind))
     }
 
     /// Parses a statement that begins with a keyword of PL/pgSQL, or else an SQL statement.
-    fn keyword_statement(&mut self) -> Result<Kind> {
+    fn keyword_statement(&mut self) -> Result<StatementKind> {
         let keyword = self.peek();
         self.at += 1;
         match keyword {
@@ -57,19 +57,21 @@ impl Parser<'_> {
             "exit" | "continue" => self.exit(keyword == "continue"),
             "return" => self.return_statement(),
             "raise" => self.raise(),
-            "assert" => Ok(Kind::Assert(self.expression(&[",", ";"])?, self.optional_expression(",", &[";"])?)),
+            "assert" => {
+                Ok(StatementKind::Assert(self.expression(&[",", ";"])?, self.optional_expression(",", &[";"])?))
+            }
             "execute" => self.execute(),
             "get" => self.diagnostics(),
             "open" => self.open(),
             "fetch" | "move" => self.fetch(keyword == "move"),
-            "close" => self.cursor_variable().map(Kind::Close),
+            "close" => self.cursor_variable().map(StatementKind::Close),
             "commit" | "rollback" => {
                 let has_clause = self.eat("and");
                 let chains = has_clause && !self.eat("no");
                 if has_clause {
                     self.expect("chain")?;
                 }
-                Ok(Kind::EndTransaction { commits: keyword == "commit", chains })
+                Ok(StatementKind::EndTransaction { commits: keyword == "commit", chains })
             }
             _ => {
                 self.at -= 1;
@@ -78,7 +80,7 @@ impl Parser<'_> {
         }
     }
 
-    fn return_statement(&mut self) -> Result<Kind> {
+    fn return_statement(&mut self) -> Result<StatementKind> {
         let (start, returns) = (self.at - 1, self.signature.returns);
         let form = self.peek();
         if matches!(form, "next" | "query") {
@@ -88,21 +90,21 @@ impl Parser<'_> {
                 return Err(self.error_at(start, state::DATATYPE_MISMATCH, message));
             }
             return match form {
-                "query" => self.query(";").map(Kind::ReturnQuery),
-                _ if returns != Returns::Outputs => self.expression(&[";"]).map(Some).map(Kind::ReturnNext),
-                _ if self.peek() == ";" => Ok(Kind::ReturnNext(None)),
+                "query" => self.query(";").map(StatementKind::ReturnQuery),
+                _ if returns != Returns::Outputs => self.expression(&[";"]).map(Some).map(StatementKind::ReturnNext),
+                _ if self.peek() == ";" => Ok(StatementKind::ReturnNext(None)),
                 _ => Err(self.no_parameter("RETURN NEXT", state::DATATYPE_MISMATCH, "function with OUT parameters")),
             };
         }
         let (state, function) = match returns {
             _ if self.signature.is_set => (state::DATATYPE_MISMATCH, "function returning set"),
-            Returns::Value | Returns::Trigger => return self.expression(&[";"]).map(Some).map(Kind::Return),
+            Returns::Value | Returns::Trigger => return self.expression(&[";"]).map(Some).map(StatementKind::Return),
             Returns::Void => (state::DATATYPE_MISMATCH, "function returning void"),
             Returns::Nothing => (state::SYNTAX_ERROR, "a procedure"),
             Returns::Outputs => (state::DATATYPE_MISMATCH, "function with OUT parameters"),
         };
         if form == ";" {
-            return Ok(Kind::Return(None));
+            return Ok(StatementKind::Return(None));
         }
         let error = self.no_parameter("RETURN", state, function);
         Err(if self.signature.is_set { error.with(Item::Hint, "Use RETURN NEXT or RETURN QUERY.") } else { error })

@@ -1,7 +1,7 @@
 //! Tests of the parser. Their tokens are separated by blanks.
 
 use super::*;
-use crate::program::{Kind, LoopHead, Query, TypeClass};
+use crate::program::{LoopHead, Query, StatementKind, TypeClass};
 
 struct AnyType;
 
@@ -48,7 +48,7 @@ fn parsed(source: &str) -> Result<Program> {
 fn into_is_taken_out_of_a_statement() {
     let program = parsed("begin select 1 into strict n from t ; insert into t values ( n ) ; end").unwrap();
     let texts = Vec::from_iter(program.body.body.iter().map(|statement| match &statement.kind {
-        Kind::Execute(Query::Static(sql), into) => (sql.statement(), into.is_some()),
+        StatementKind::Execute(Query::Static(sql), into) => (sql.statement(), into.is_some()),
         other => panic!("{other:?}"),
     }));
     let blanked = format!("select 1 {}from t", " ".repeat("into strict n ".len()));
@@ -58,8 +58,10 @@ fn into_is_taken_out_of_a_statement() {
 #[test]
 fn inner_names_hide_outer_ones_unless_a_label_qualifies_them() {
     let program = parsed("<< b >> declare n record ; begin for n in 1 .. 2 loop perform n ; end loop ; end").unwrap();
-    let Kind::Loop(repeated) = &program.body.body[0].kind else { panic!("no loop") };
-    let (LoopHead::Integers(range), Kind::Perform(sql)) = (&repeated.head, &repeated.body[0].kind) else { panic!() };
+    let StatementKind::Loop(repeated) = &program.body.body[0].kind else { panic!("no loop") };
+    let (LoopHead::Integers(range), StatementKind::Perform(sql)) = (&repeated.head, &repeated.body[0].kind) else {
+        panic!()
+    };
     let (record, find) = (program.body.variables[0], |parts: &[&str]| program.lookup(sql.scope, parts));
     assert_eq!(program.variables[record].data_type.class, TypeClass::Record);
     assert_eq!([find(&["n"]), find(&["f", "n"])], [Some((range.variable, 1)), Some((0, 2))]);

@@ -9,11 +9,11 @@ use rupg_analyze::{BoolOp, Expr, ExprKind, Func, Subscript};
 use rupg_pgcatalog::builtin;
 use rupg_types::{ArrayDim, Value, oid};
 
-use super::{Call, bind::Binding};
+use super::{FunctionCall, bind::VariableBinding};
 use crate::eval;
 
 #[derive(Clone, Copy)]
-pub(super) enum Operator {
+pub(super) enum IntegerOperator {
     Add,
     Subtract,
     Multiply,
@@ -26,15 +26,15 @@ pub(super) enum Operator {
 }
 
 /// An expression over integers and booleans.
-pub(super) enum Arithmetic {
+pub(super) enum IntegerExpr {
     Constant(i64),
     Variable(VariableId),
     /// The field that the parameter at this 0-based position stands for.
     Field(usize),
     /// An element of the array in a variable.
-    Element(VariableId, Box<Arithmetic>),
+    Element(VariableId, Box<IntegerExpr>),
     /// An operator, its operands, and the oid of its result's type.
-    Operation(Operator, Box<[Arithmetic; 2]>, u32),
+    Operation(IntegerOperator, Box<[IntegerExpr; 2]>, u32),
 }
 
 fn is_integer(of: u32) -> bool {
@@ -52,15 +52,17 @@ fn number(value: &Value) -> Option<i64> {
     }
 }
 
-impl Operator {
+impl IntegerOperator {
     fn named(name: &str) -> Option<Self> {
         Some(match name {
-            "+" => Operator::Add,
-            "-" => Operator::Subtract,
-            "*" => Operator::Multiply,
-            "/" => Operator::Divide,
-            "%" => Operator::Remainder,
-            "=" | "<>" | "<" | "<=" | ">" | ">=" => Operator::Compare(['<', '=', '>'].map(|sign| name.contains(sign))),
+            "+" => IntegerOperator::Add,
+            "-" => IntegerOperator::Subtract,
+            "*" => IntegerOperator::Multiply,
+            "/" => IntegerOperator::Divide,
+            "%" => IntegerOperator::Remainder,
+            "=" | "<>" | "<" | "<=" | ">" | ">=" => {
+                IntegerOperator::Compare(['<', '=', '>'].map(|sign| name.contains(sign)))
+            }
             _ => return None,
         })
     }
@@ -68,41 +70,41 @@ impl Operator {
     #[inline]
     fn apply(self, left: i64, right: i64) -> Option<i64> {
         match self {
-            Operator::Add => left.checked_add(right),
-            Operator::Subtract => left.checked_sub(right),
-            Operator::Multiply => left.checked_mul(right),
-            Operator::Divide => left.checked_div(right),
-            Operator::Remainder => left.checked_rem(right),
-            Operator::And => Some(left & right),
-            Operator::Or => Some(left | right),
-            Operator::Compare(results) => Some(i64::from(results[(left.cmp(&right) as i8 + 1) as usize])),
+            IntegerOperator::Add => left.checked_add(right),
+            IntegerOperator::Subtract => left.checked_sub(right),
+            IntegerOperator::Multiply => left.checked_mul(right),
+            IntegerOperator::Divide => left.checked_div(right),
+            IntegerOperator::Remainder => left.checked_rem(right),
+            IntegerOperator::And => Some(left & right),
+            IntegerOperator::Or => Some(left | right),
+            IntegerOperator::Compare(results) => Some(i64::from(results[(left.cmp(&right) as i8 + 1) as usize])),
         }
     }
 }
 
-impl Arithmetic {
+impl IntegerExpr {
     /// Translates a simple expression whose registers are the variables, and whose subplans are fields. Returns `None`
     /// if it has other types or operations.
     pub(super) fn of(expr: &Expr) -> Option<Self> {
         if !is_integer(expr.ty) && expr.ty != oid::BOOL {
             return None;
         }
-        let operation = |operator, left, right| Arithmetic::Operation(operator, Box::new([left, right]), expr.ty);
+        let operation = |operator, left, right| IntegerExpr::Operation(operator, Box::new([left, right]), expr.ty);
         match &expr.kind {
-            ExprKind::Const(value) => number(value).map(Arithmetic::Constant),
-            ExprKind::Var(_) => eval::as_column(expr).map(|register| Arithmetic::Variable(register.index())),
-            ExprKind::SubColumn(position) => Some(Arithmetic::Field(*position)),
-            ExprKind::Subscript(subscript) => Arithmetic::element(subscript),
+            ExprKind::Const(value) => number(value).map(IntegerExpr::Constant),
+            ExprKind::Var(_) => eval::as_column(expr).map(|register| IntegerExpr::Variable(register.index())),
+            ExprKind::SubColumn(position) => Some(IntegerExpr::Field(*position)),
+            ExprKind::Subscript(subscript) => IntegerExpr::element(subscript),
             ExprKind::Func(call) => {
-                Arithmetic::call(call).map(|(operator, [left, right])| operation(operator, left, right))
+                IntegerExpr::call(call).map(|(operator, [left, right])| operation(operator, left, right))
             }
             ExprKind::Bool(operator, operands) => {
-                let mut operands = operands.iter().map(Arithmetic::of).collect::<Option<Vec<_>>>()?.into_iter();
+                let mut operands = operands.iter().map(IntegerExpr::of).collect::<Option<Vec<_>>>()?.into_iter();
                 let connective = match operator {
-                    BoolOp::And => Operator::And,
-                    BoolOp::Or => Operator::Or,
+                    BoolOp::And => IntegerOperator::And,
+                    BoolOp::Or => IntegerOperator::Or,
                     BoolOp::Not => {
-                        return Some(operation(Operator::Subtract, Arithmetic::Constant(1), operands.next()?));
+                        return Some(operation(IntegerOperator::Subtract, IntegerExpr::Constant(1), operands.next()?));
                     }
                 };
                 operands.reduce(|left, right| operation(connective, left, right))
@@ -115,21 +117,21 @@ impl Arithmetic {
         let ([Some(index)], None, None) = (&subscript.upper[..], &subscript.lower, &subscript.assign) else {
             return None;
         };
-        Some(Arithmetic::Element(eval::as_column(&subscript.container)?.index(), Box::new(Arithmetic::of(index)?)))
+        Some(IntegerExpr::Element(eval::as_column(&subscript.container)?.index(), Box::new(IntegerExpr::of(index)?)))
     }
 
     /// Translates a built-in operator on two integers. A cast between integer types becomes an addition of 0.
-    fn call(call: &Func) -> Option<(Operator, [Arithmetic; 2])> {
+    fn call(call: &Func) -> Option<(IntegerOperator, [IntegerExpr; 2])> {
         if call.oid >= rupg_catalog::FIRST_NORMAL_OID || !call.args.iter().all(|argument| is_integer(argument.ty)) {
             return None;
         }
         match &call.args[..] {
             [only] if matches!(builtin::proc_by_oid(call.oid)?.name, "int2" | "int4" | "int8") => {
-                Some((Operator::Add, [Arithmetic::of(only)?, Arithmetic::Constant(0)]))
+                Some((IntegerOperator::Add, [IntegerExpr::of(only)?, IntegerExpr::Constant(0)]))
             }
             [left, right] => {
                 let operator = builtin::operators().iter().find(|row| row.code == call.oid)?;
-                Some((Operator::named(operator.name)?, [Arithmetic::of(left)?, Arithmetic::of(right)?]))
+                Some((IntegerOperator::named(operator.name)?, [IntegerExpr::of(left)?, IntegerExpr::of(right)?]))
             }
             _ => None,
         }
@@ -137,17 +139,17 @@ impl Arithmetic {
 
     /// Returns the expression's value for the current variables, unless it is NULL or an error.
     #[inline]
-    pub(super) fn value(&self, call: &Call<'_, '_>, binding: &Binding) -> Option<i64> {
+    pub(super) fn value(&self, call: &FunctionCall<'_, '_>, binding: &VariableBinding) -> Option<i64> {
         match self {
-            Arithmetic::Constant(constant) => Some(*constant),
-            Arithmetic::Variable(id) => number(call.values.get(*id)?),
+            IntegerExpr::Constant(constant) => Some(*constant),
+            IntegerExpr::Variable(id) => number(call.values.get(*id)?),
             _ => self.computed(call, binding),
         }
     }
 
-    fn computed(&self, call: &Call<'_, '_>, binding: &Binding) -> Option<i64> {
+    fn computed(&self, call: &FunctionCall<'_, '_>, binding: &VariableBinding) -> Option<i64> {
         match self {
-            Arithmetic::Operation(operator, operands, of) => {
+            IntegerExpr::Operation(operator, operands, of) => {
                 let result = operator.apply(operands[0].value(call, binding)?, operands[1].value(call, binding)?)?;
                 match *of {
                     oid::INT4 => i32::try_from(result).ok().map(i64::from),
@@ -155,14 +157,14 @@ impl Arithmetic {
                     _ => Some(result),
                 }
             }
-            Arithmetic::Element(id, index) => {
+            IntegerExpr::Element(id, index) => {
                 let Value::Array(array) = call.values.get(*id)? else { return None };
                 let [ArrayDim { lower, .. }] = array.dims[..] else { return None };
                 let at = index.value(call, binding)?.checked_sub(i64::from(lower))?;
                 number(array.values.get(usize::try_from(at).ok()?)?.as_ref()?)
             }
-            Arithmetic::Field(position) => number(&binding.argument(*position, call).ok()?),
-            Arithmetic::Constant(_) | Arithmetic::Variable(_) => self.value(call, binding),
+            IntegerExpr::Field(position) => number(&binding.argument(*position, call).ok()?),
+            IntegerExpr::Constant(_) | IntegerExpr::Variable(_) => self.value(call, binding),
         }
     }
 }

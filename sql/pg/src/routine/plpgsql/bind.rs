@@ -20,7 +20,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{Alias, CoercionForm, CommonTableExpr, List, Node, RangeVar, SelectStmt, WindowDef};
 use rupg_types::{Value, oid};
 
-use super::{Call, types::Shape};
+use super::{FunctionCall, types::RowShape};
 use crate::{
     analyze::compat::utility_parameters::reference,
     compat::source::scope::{Scope, is_star},
@@ -53,18 +53,18 @@ pub(super) struct Parameter {
 
 /// How the variables of a statement have been rewritten, and what that depends on.
 #[derive(Default)]
-pub(super) struct Binding {
+pub(super) struct VariableBinding {
     pub parameters: Vec<Parameter>,
     /// The shapes that the variables had which are parameters as a whole, unless they are scalars.
-    shapes: Vec<(VariableId, Option<Rc<Shape>>)>,
+    shapes: Vec<(VariableId, Option<Rc<RowShape>>)>,
     /// The variable in WHERE CURRENT OF with its value, which has become a part of the text.
     cursor: Option<(VariableId, Value)>,
 }
 
-impl Binding {
+impl VariableBinding {
     /// Returns whether the rewritten statement suits the current types of the variables.
     #[inline]
-    pub(super) fn fits(&self, call: &Call<'_, '_>) -> bool {
+    pub(super) fn fits(&self, call: &FunctionCall<'_, '_>) -> bool {
         self.shapes.iter().all(|(id, shape)| call.shapes[*id] == *shape)
             && self.cursor.as_ref().is_none_or(|(id, name)| call.values[*id] == *name)
     }
@@ -72,7 +72,7 @@ impl Binding {
     /// Returns the current value of the parameter at a 0-based position. A field is found by its name. Fails with 42703
     /// if its record has lost it, and with 42804 if its type has changed since the analysis.
     #[inline]
-    pub(super) fn argument(&self, position: usize, call: &Call<'_, '_>) -> Result<Value> {
+    pub(super) fn argument(&self, position: usize, call: &FunctionCall<'_, '_>) -> Result<Value> {
         let Parameter { variable, field, oid: analysed, .. } = &self.parameters[position];
         let Some((at, name)) = field else { return Ok(call.values[*variable].clone()) };
         let known = call.shapes[*variable].as_ref().filter(|it| it.fields.get(*at).is_some_and(|it| it.name == *name));
@@ -93,15 +93,15 @@ impl Binding {
         })
     }
 
-    /// Returns the current values of all parameters. Fails like [`Binding::argument`].
-    pub(super) fn arguments(&self, call: &Call<'_, '_>) -> Result<Vec<Value>> {
+    /// Returns the current values of all parameters. Fails like [`VariableBinding::argument`].
+    pub(super) fn arguments(&self, call: &FunctionCall<'_, '_>) -> Result<Vec<Value>> {
         (0..self.parameters.len()).map(|position| self.argument(position, call)).collect()
     }
 }
 
 /// What a parse tree says about its names. Numbers are the locations of nodes.
 #[derive(Default)]
-struct Mentions {
+struct NameReferences {
     /// The parts of each column reference and parameter.
     references: BTreeMap<i32, Vec<String>>,
     /// The references `name.*` that stand in a list, where they are expanded.
@@ -133,7 +133,7 @@ fn frame_offsets(window: &mut WindowDef) -> impl Iterator<Item = &mut Node> {
     window.startOffset.iter_mut().chain(&mut window.endOffset)
 }
 
-impl Mentions {
+impl NameReferences {
     fn walk(&mut self, node: &mut Node) {
         self.note(node);
         let mut more: Vec<&mut Node> = Vec::new();
@@ -287,7 +287,7 @@ impl Mentions {
 }
 
 /// A reference whose name is that of a variable.
-struct Candidate {
+struct VariableCandidate {
     /// The reference's tokens.
     tokens: Range<usize>,
     names: Vec<String>,
@@ -302,9 +302,9 @@ struct Candidate {
     is_probe: bool,
 }
 
-impl Candidate {
+impl VariableCandidate {
     /// Returns whether `error` says that no column has the reference's name.
-    fn is_unknown(&self, error: &Error, tokens: &Tokens<'_>, mentions: &Mentions) -> bool {
+    fn is_unknown(&self, error: &Error, tokens: &Tokens<'_>, mentions: &NameReferences) -> bool {
         let is_at = |token: usize| error.position() == Some(tokens.span(token..token + 1).start);
         // An error within XMLTABLE has the position of its keyword.
         let mut tables = mentions.xml_tables.iter().filter_map(|location| tokens.at(*location));
@@ -325,7 +325,7 @@ fn ambiguous(name: &str, at: usize) -> Error {
         .at(at)
 }
 
-impl Call<'_, '_> {
+impl FunctionCall<'_, '_> {
     /// Rewrites the variables of a statement, and analyses it. `tree` is parsed from `text`. `analyse` gets a rewritten
     /// text with the types of its parameters, and may be called several times.
     ///
@@ -335,12 +335,12 @@ impl Call<'_, '_> {
         (text, mut tree): (&str, Node),
         scope: plpgsql::Scope,
         mut analyse: impl FnMut(&str, &[u32]) -> Result<T>,
-    ) -> Result<(T, Binding, Edits)> {
-        let (tokens, mut mentions) = (Tokens::new(text), Mentions::default());
+    ) -> Result<(T, VariableBinding, Edits)> {
+        let (tokens, mut mentions) = (Tokens::new(text), NameReferences::default());
         mentions.walk(&mut tree);
         let mut candidates = self.candidates(&tokens, &mentions, scope)?;
         let refuses = self.function.program.options.variable_conflict == VariableConflict::Error;
-        let start = |candidate: &Candidate| tokens.span(candidate.tokens.clone()).start;
+        let start = |candidate: &VariableCandidate| tokens.span(candidate.tokens.clone()).start;
         let is_variable = |(_, name): &&(i32, String)| self.function.program.lookup(scope, &[name.as_str()]).is_some();
         if let Some((at, name)) = mentions.arbiter_columns.iter().find(is_variable).filter(|_| refuses) {
             return Err(ambiguous(name, usize::try_from(*at).unwrap_or(0)));
@@ -368,7 +368,8 @@ impl Call<'_, '_> {
                 }
                 continue;
             }
-            let is_conflict = |it: &&Candidate| refuses && !it.is_replaced && !it.yields && it.parameter.is_ok();
+            let is_conflict =
+                |it: &&VariableCandidate| refuses && !it.is_replaced && !it.yields && it.parameter.is_ok();
             let conflict = candidates.iter().find(is_conflict).map(|it| ambiguous(&it.names.join("."), start(it)));
             let error = match attempt {
                 Ok(result) => return suspected.or(conflict).map_or(Ok((result, binding, edits)), Err),
@@ -409,7 +410,12 @@ impl Call<'_, '_> {
     }
 
     /// Finds the references that name a variable. Those that cannot be a column are marked as replaced.
-    fn candidates(&self, tokens: &Tokens<'_>, mentions: &Mentions, scope: plpgsql::Scope) -> Result<Vec<Candidate>> {
+    fn candidates(
+        &self,
+        tokens: &Tokens<'_>,
+        mentions: &NameReferences,
+        scope: plpgsql::Scope,
+    ) -> Result<Vec<VariableCandidate>> {
         let (program, mut candidates) = (&self.function.program, Vec::new());
         let (runtime, columns) = (self.frame.runtime(), std::cell::OnceCell::new());
         for (location, names) in mentions.references.iter().filter(|(at, _)| !mentions.output_keys.contains(*at)) {
@@ -443,7 +449,7 @@ impl Call<'_, '_> {
             if is_replaced {
                 parameter.clone()?;
             }
-            candidates.push(Candidate {
+            candidates.push(VariableCandidate {
                 tokens: at..at + 2 * parts.len() - 1,
                 names: names.clone(),
                 parameter,
@@ -460,11 +466,11 @@ impl Call<'_, '_> {
     fn rewrite(
         &self,
         tokens: &Tokens<'_>,
-        mentions: &Mentions,
-        candidates: &[Candidate],
+        mentions: &NameReferences,
+        candidates: &[VariableCandidate],
         scope: plpgsql::Scope,
-    ) -> (Binding, Edits) {
-        let (program, mut binding, mut edits) = (&self.function.program, Binding::default(), Edits::default());
+    ) -> (VariableBinding, Edits) {
+        let (program, mut binding, mut edits) = (&self.function.program, VariableBinding::default(), Edits::default());
         let view = self.frame.view();
         let replaced = || candidates.iter().filter(|candidate| candidate.is_replaced);
         for candidate in replaced() {

@@ -14,7 +14,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_func::Session;
 use rupg_types::{Value, oid};
 
-use super::{query::BoundQuery, types::Shape};
+use super::{query::BoundQuery, types::RowShape};
 use crate::{
     Runtime,
     compat::{call_types, column_definitions::Field},
@@ -35,7 +35,7 @@ const MAX_CHECKED_VIEWS: usize = 32;
 
 thread_local! {
     /// The forms of each function by its oid, the newest first.
-    static FUNCTIONS: RefCell<BTreeMap<u32, Vec<Rc<Compiled>>>> = const { RefCell::new(BTreeMap::new()) };
+    static FUNCTIONS: RefCell<BTreeMap<u32, Vec<Rc<CompiledFunction>>>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 /// Drops the parsed functions of the calling thread. Running calls keep theirs.
@@ -45,7 +45,7 @@ pub(in crate::routine) fn clear_cache() {
 
 /// What a function is parsed for.
 #[derive(Default)]
-struct Form {
+struct FunctionVariant {
     /// The session's process id. Sessions share nothing, because a statement keeps the objects that it first found.
     session: Option<i32>,
     arguments: Vec<u32>,
@@ -55,7 +55,7 @@ struct Form {
 }
 
 /// A parsed function with its analysed statements.
-pub(super) struct Compiled {
+pub(super) struct CompiledFunction {
     pub program: Program,
     /// The name with the argument types, for the CONTEXT of errors.
     pub name: Rc<str>,
@@ -69,18 +69,18 @@ pub(super) struct Compiled {
     /// The variables of the output parameters.
     pub outputs: Vec<VariableId>,
     /// The row that the output parameters make up; `None` for a function with fewer than two.
-    pub output_row: Option<Rc<Shape>>,
+    pub output_row: Option<Rc<RowShape>>,
     /// The analysed forms of each SQL text, by its number, the last used first.
     pub queries: Vec<RefCell<Vec<Rc<BoundQuery>>>>,
-    form: Form,
+    form: FunctionVariant,
     /// `None` for the code of DO.
     definition: Option<Function>,
     declared: DeclaredTypes,
     /// The generations of the catalog views in which `declared` has been checked.
     checked: RefCell<VecDeque<u64>>,
     /// The row type of a trigger's table.
-    table: RefCell<Option<Rc<Shape>>>,
-    /// The last argument of [`Compiled::type_structure`], with its result.
+    table: RefCell<Option<Rc<RowShape>>>,
+    /// The last argument of [`CompiledFunction::type_structure`], with its result.
     last_structure: Cell<(u32, (bool, u32))>,
 }
 
@@ -104,7 +104,7 @@ fn is_same_definition(one: &Function, other: &Function) -> bool {
             == (&other.argtypes, &other.allargtypes, &other.argmodes, &other.argnames)
 }
 
-impl Compiled {
+impl CompiledFunction {
     /// Returns the parsed form of a function, for these types of its arguments and its result and this collation, or
     /// for a trigger.
     pub(super) fn of(
@@ -116,7 +116,7 @@ impl Compiled {
     ) -> Result<Rc<Self>> {
         let runtime = frame.runtime();
         let session = runtime.host().statements().map(|_| runtime.facts.pid);
-        let is_form = |it: &Compiled| {
+        let is_form = |it: &CompiledFunction| {
             (it.form.session, it.form.collation, it.form.trigger, it.gives) == (session, collation, trigger, gives)
                 && it.form.arguments == arguments
         };
@@ -127,8 +127,8 @@ impl Compiled {
         {
             return Ok(cached);
         }
-        let form = Form { session, arguments: arguments.to_vec(), collation, trigger };
-        let compiled = Rc::new(Compiled::function(frame, known, form, gives)?);
+        let form = FunctionVariant { session, arguments: arguments.to_vec(), collation, trigger };
+        let compiled = Rc::new(CompiledFunction::function(frame, known, form, gives)?);
         FUNCTIONS.with_borrow_mut(|all| {
             if all.len() >= MAX_FUNCTIONS {
                 all.clear();
@@ -143,7 +143,7 @@ impl Compiled {
 
     /// Parses the code of DO, which is not cached.
     pub(super) fn inline(frame: &Frame<'_>, code: &str, checks_syntax: bool) -> Result<Self> {
-        Compiled::parse(frame, code, &parser::inline_signature(options(&frame.runtime())), checks_syntax)
+        CompiledFunction::parse(frame, code, &parser::inline_signature(options(&frame.runtime())), checks_syntax)
     }
 
     fn parse(frame: &Frame<'_>, source: &str, signature: &Signature, checks_syntax: bool) -> Result<Self> {
@@ -151,7 +151,7 @@ impl Compiled {
         runtime.activate();
         let parsed = parser::program(source, signature, &*runtime, checks_syntax);
         let (program, declared) = parsed.map_err(|error| parser::in_source(error, source))?;
-        Ok(Compiled {
+        Ok(CompiledFunction {
             name: signature.name.as_str().into(),
             gives: oid::VOID,
             gives_composite: false,
@@ -160,7 +160,7 @@ impl Compiled {
             outputs: Vec::new(),
             output_row: None,
             queries: (0..program.sql_count).map(|_| RefCell::default()).collect(),
-            form: Form::default(),
+            form: FunctionVariant::default(),
             definition: None,
             declared,
             checked: RefCell::new([frame.generation()].into()),
@@ -170,7 +170,7 @@ impl Compiled {
         })
     }
 
-    fn function(frame: &Frame<'_>, known: &Function, form: Form, gives: u32) -> Result<Self> {
+    fn function(frame: &Frame<'_>, known: &Function, form: FunctionVariant, gives: u32) -> Result<Self> {
         if known.lang != PLPGSQL {
             return Err(not_yet("a function in this language"));
         }
@@ -196,14 +196,14 @@ impl Compiled {
         }));
         let has_row = fields.len() > 1 || (known.kind == b'p' && !fields.is_empty());
         let signature = parser::signature(known, &parameters, gives, options(&runtime));
-        let parsed = Compiled::parse(frame, &known.src, &signature, false)?;
-        Ok(Compiled {
+        let parsed = CompiledFunction::parse(frame, &known.src, &signature, false)?;
+        Ok(CompiledFunction {
             name: runtime.output(oid::REGPROCEDURE, &Value::Oid(known.oid))?.into(),
             gives,
             gives_composite: types::is_complex(types::base(gives)),
             inputs,
             outputs,
-            output_row: has_row.then(|| Shape::new(oid::RECORD, fields)),
+            output_row: has_row.then(|| RowShape::new(oid::RECORD, fields)),
             form,
             definition: Some(known.clone()),
             ..parsed
@@ -248,10 +248,10 @@ impl Compiled {
     }
 
     /// Returns the row type of a trigger's table.
-    pub(super) fn table_shape(&self, frame: &Frame<'_>, table: &Relation) -> Rc<Shape> {
+    pub(super) fn table_shape(&self, frame: &Frame<'_>, table: &Relation) -> Rc<RowShape> {
         let columns = || table.columns.iter().map(|column| (&column.name, column.ty, column.typmod));
         let is_current =
-            |shape: &Rc<Shape>| {
+            |shape: &Rc<RowShape>| {
                 (shape.oid, shape.fields.len()) == (table.row_type, table.columns.len())
                     && shape.fields.iter().zip(columns()).all(|(own, (name, of, type_mod))| {
                         own.name == *name && (own.oid, own.type_mod) == (of, type_mod)
@@ -260,7 +260,7 @@ impl Compiled {
         let mut cached = self.table.borrow_mut();
         let shape = cached.take().filter(is_current).unwrap_or_else(|| {
             let fields = columns().map(|(name, oid, type_mod)| Field { name: name.clone(), oid, type_mod });
-            Shape::of_relation(frame, (table.row_type, table.oid), fields.collect())
+            RowShape::of_relation(frame, (table.row_type, table.oid), fields.collect())
         });
         Rc::clone(cached.insert(shape))
     }

@@ -12,10 +12,10 @@ use rupg_sql::nodes::{ExecuteStmt, ExplainStmt, Node, ObjectType};
 use rupg_types::{Value, oid};
 
 use super::{
-    Call,
+    FunctionCall,
     bind::Parameter,
-    query::{Purpose, Query, Source, in_sql, parse_one, with_statement},
-    types::{Shape, Typed},
+    query::{Query, RowConsumer, RowSource, in_sql, parse_one, with_statement},
+    types::{RowShape, TypedValue},
 };
 use crate::{
     DeclareCursor, Explain, Fetch, Kind, ParsedStatement, Statement,
@@ -53,13 +53,13 @@ type DynamicQuery = (Rc<str>, Vec<u32>, Rc<Query>);
 pub(in crate::routine) struct DynamicQueries(RefCell<Vec<DynamicQuery>>);
 
 impl DynamicQueries {
-    fn get(&self, text: &str, values: &[Typed]) -> Option<Rc<Query>> {
+    fn get(&self, text: &str, values: &[TypedValue]) -> Option<Rc<Query>> {
         let (all, types) = (self.0.borrow(), || values.iter().map(|typed| &typed.oid));
         all.iter().find(|(own, of, _)| **own == *text && of.iter().eq(types())).map(|(.., query)| Rc::clone(query))
     }
 
     /// Keeps a query, unless it may depend on more than the catalog: on the time, a setting or a user's function.
-    fn insert(&self, text: &Rc<str>, values: &[Typed], query: &Rc<Query>) {
+    fn insert(&self, text: &Rc<str>, values: &[TypedValue], query: &Rc<Query>) {
         let is_time = |expr: &Expr| expr.as_const().is_some() && may_contain_time(expr.ty);
         let mut is_stable = text.len() <= MAX_DYNAMIC_BYTES && !query.statements().any(Statement::calls_users);
         for statement in query.statements() {
@@ -76,12 +76,17 @@ impl DynamicQueries {
     }
 }
 
-fn source_of(query: Rc<Query>, values: &[Typed]) -> Source {
-    Source::Query(query, values.iter().map(|typed| typed.value.clone()).collect())
+fn source_of(query: Rc<Query>, values: &[TypedValue]) -> RowSource {
+    RowSource::Query(query, values.iter().map(|typed| typed.value.clone()).collect())
 }
 
 /// Runs the statements of an EXECUTE up to the last one, and returns that one's source.
-pub(super) fn execute(frame: &Frame<'_>, text: &Rc<str>, values: &[Typed], purpose: Purpose) -> Result<Source> {
+pub(super) fn execute(
+    frame: &Frame<'_>,
+    text: &Rc<str>,
+    values: &[TypedValue],
+    purpose: RowConsumer,
+) -> Result<RowSource> {
     // The name of a transition table means something else in each trigger.
     let is_shared = frame.runtime().call_scope().tables.is_empty();
     if is_shared && let Some(query) = frame.view().dynamic_queries.get(text, values) {
@@ -93,17 +98,17 @@ pub(super) fn execute(frame: &Frame<'_>, text: &Rc<str>, values: &[Typed], purpo
     let statements = in_sql(SqlMode::Statement, text, || parse(text))?;
     match purpose {
         _ if statements.len() == 1 => {}
-        Purpose::Execute => {}
-        Purpose::Cursor => {
+        RowConsumer::Execute => {}
+        RowConsumer::Cursor => {
             return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
         }
-        Purpose::ReturnQuery => return Err(not_yet("RETURN QUERY EXECUTE of other than one statement")),
+        RowConsumer::ReturnQuery => return Err(not_yet("RETURN QUERY EXECUTE of other than one statement")),
     }
-    if purpose == Purpose::Execute && statements.last().is_some_and(|last| last.select_into().is_some()) {
+    if purpose == RowConsumer::Execute && statements.last().is_some_and(|last| last.select_into().is_some()) {
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "EXECUTE of SELECT ... INTO is not implemented")
             .with_hint("You might want to use EXECUTE ... INTO or EXECUTE CREATE TABLE ... AS instead."));
     }
-    let mut source = Source::Count(0);
+    let mut source = RowSource::Count(0);
     for parsed in &statements {
         in_sql(SqlMode::Statement, text, || source.run(frame, None, &mut |_| Ok(())))?;
         source = if parsed.kind() == Kind::Rows {
@@ -112,7 +117,7 @@ pub(super) fn execute(frame: &Frame<'_>, text: &Rc<str>, values: &[Typed], purpo
             check_utility(parsed, purpose, "EXECUTE of transaction commands is not implemented")?;
             in_sql(SqlMode::Statement, text, || utility(frame, parsed, values, false))?
         };
-        if let Source::Query(query, _) = &source {
+        if let RowSource::Query(query, _) = &source {
             purpose.check(query, text)?;
             if is_shared && statements.len() == 1 && parsed.kind() == Kind::Rows {
                 frame.view().dynamic_queries.insert(text, values, query);
@@ -123,7 +128,7 @@ pub(super) fn execute(frame: &Frame<'_>, text: &Rc<str>, values: &[Typed], purpo
 }
 
 /// Analyses a query whose parameters have these values, and locks its tables.
-pub(super) fn query(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[Typed]) -> Result<Source> {
+pub(super) fn query(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[TypedValue]) -> Result<RowSource> {
     frame.cover(parsed.text())?;
     let types = Vec::from_iter(values.iter().map(|typed| typed.oid));
     loop {
@@ -136,12 +141,12 @@ pub(super) fn query(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[Typed
 
 /// Fails for a utility statement that a function cannot run, or that has no rows for `purpose`. `transactions` is the
 /// message for a transaction command.
-fn check_utility(parsed: &ParsedStatement, purpose: Purpose, transactions: &str) -> Result<()> {
+fn check_utility(parsed: &ParsedStatement, purpose: RowConsumer, transactions: &str) -> Result<()> {
     match &parsed.node {
         Node::ExplainStmt(_) | Node::VariableShowStmt(_) | Node::ExecuteStmt(_) => Ok(()),
         Node::FetchStmt(fetch) if !fetch.ismove => Ok(()),
         _ if parsed.select_into().is_some() => purpose.check_without_rows("SELECT INTO", parsed.text()),
-        _ if purpose != Purpose::Execute => purpose.check_without_rows(&command_name(parsed.text()), parsed.text()),
+        _ if purpose != RowConsumer::Execute => purpose.check_without_rows(&command_name(parsed.text()), parsed.text()),
         Node::TransactionStmt(_) => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, transactions)),
         Node::CopyStmt(copy) if copy.filename.is_none() => {
             Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot COPY to/from client in PL/pgSQL"))
@@ -151,7 +156,7 @@ fn check_utility(parsed: &ParsedStatement, purpose: Purpose, transactions: &str)
 }
 
 /// Runs a utility statement whose parameters have these values. With `may_commit`, a DO may end the transaction.
-fn utility(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[Typed], may_commit: bool) -> Result<Source> {
+fn utility(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[TypedValue], may_commit: bool) -> Result<RowSource> {
     let runtime = frame.runtime();
     let check_writes = |command: &str| runtime.call_scope().check_writes(command);
     let source = match &parsed.node {
@@ -159,7 +164,7 @@ fn utility(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[Typed], may_co
             check_writes("DO")?;
             let (code, scope) = (inline_code(statement)?, runtime.call_scope().of_function(true, may_commit));
             let result = StackGuard::run(|| super::inline(&Frame::new(&runtime, &scope, Some(code))?, code, true));
-            result.and_then(|_| frame.refresh()).map(|()| Source::Count(0))
+            result.and_then(|_| frame.refresh()).map(|()| RowSource::Count(0))
         }
         Node::ExplainStmt(statement) => {
             check_writes("EXPLAIN")?;
@@ -178,18 +183,18 @@ fn utility(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[Typed], may_co
         }
         Node::FetchStmt(_) => {
             let (fetch, session) = (Fetch::parse(parsed.text())?, frame.session()?);
-            let shape = Shape::of_result((*session.cursor_statement(&fetch.name)?).as_ref());
+            let shape = RowShape::of_result((*session.cursor_statement(&fetch.name)?).as_ref());
             let RowBatch { values, count } = session.fetch_cursor(&fetch.name, fetch.motion, !fetch.moves)?;
             frame.refresh()?;
             if fetch.moves {
-                return Ok(Source::Count(count));
+                return Ok(RowSource::Count(count));
             }
             let mut values = values.into_iter();
             let rows = (0..count).map(|_| values.by_ref().take(shape.fields.len()).collect()).collect();
-            Ok(Source::Rows(shape, rows))
+            Ok(RowSource::Rows(shape, rows))
         }
         Node::ExecuteStmt(statement) => prepared_statement(frame, statement, parsed.text()),
-        _ => frame.run_utility(&with_constants(frame, parsed.text(), values)?).map(Source::Count),
+        _ => frame.run_utility(&with_constants(frame, parsed.text(), values)?).map(RowSource::Count),
     };
     // A position would refer to a text that the function has not written.
     source.map_err(|error| error.with_position(None))
@@ -208,7 +213,7 @@ fn inner_statement(statement: &Node) -> Option<&Node> {
 }
 
 /// Returns the text of a utility statement with the values of its parameters written as constants.
-fn with_constants(frame: &Frame<'_>, text: &str, values: &[Typed]) -> Result<String> {
+fn with_constants(frame: &Frame<'_>, text: &str, values: &[TypedValue]) -> Result<String> {
     let parsed = if values.is_empty() { None } else { Some(parse_one(text)?) };
     let Some(inner) = parsed.as_ref().and_then(|parsed| inner_statement(&parsed.node)) else {
         return Ok(text.to_owned());
@@ -221,7 +226,7 @@ fn with_constants(frame: &Frame<'_>, text: &str, values: &[Typed]) -> Result<Str
 }
 
 /// Runs EXPLAIN. Fails with 0A000 if it reads a transition table, because the session runs it outside of the trigger.
-fn explain(frame: &Frame<'_>, statement: &ExplainStmt, text: &str) -> Result<Source> {
+fn explain(frame: &Frame<'_>, statement: &ExplainStmt, text: &str) -> Result<RowSource> {
     let (runtime, mut reads_transition) = (frame.runtime(), false);
     if let Some(outer) = &statement.query {
         each_node(&mut inner_statement(outer).unwrap_or(outer).clone(), &mut |node| {
@@ -246,12 +251,12 @@ fn explain(frame: &Frame<'_>, statement: &ExplainStmt, text: &str) -> Result<Sou
     };
     let rows = frame.session()?.explain(text)?.into_iter().map(|row| vec![Value::Text(row)]).collect();
     let column = Field { name: "QUERY PLAN".to_owned(), oid, type_mod: -1 };
-    frame.refresh().map(|()| Source::Rows(Shape::new(oid::RECORD, vec![column]), rows))
+    frame.refresh().map(|()| RowSource::Rows(RowShape::new(oid::RECORD, vec![column]), rows))
 }
 
 /// Makes a statement of PREPARE ready to run. Fails with 26000 for an unknown name, and with 42601 or 42804 for wrong
 /// arguments.
-fn prepared_statement(frame: &Frame<'_>, statement: &ExecuteStmt, text: &str) -> Result<Source> {
+fn prepared_statement(frame: &Frame<'_>, statement: &ExecuteStmt, text: &str) -> Result<RowSource> {
     let name = statement.name.as_deref().unwrap_or_default();
     let (source, types) = frame.session()?.prepared_statement(name)?;
     if !types.is_empty() && types.len() != statement.params.len() {
@@ -268,7 +273,7 @@ fn prepared_statement(frame: &Frame<'_>, statement: &ExecuteStmt, text: &str) ->
     let arguments = rupg_analyze::execute_params(&statement.params, &types, &*runtime)?;
     let arguments = PreparedStatement::new(Statement::of_function(arguments, &Authorship::User, &runtime)?, &runtime)?;
     let values = frame.run(&arguments, &[], None)?.pop().unwrap_or_default();
-    query(frame, &parsed, &Vec::from_iter(values.into_iter().zip(types).map(|(value, of)| Typed::new(value, of))))
+    query(frame, &parsed, &Vec::from_iter(values.into_iter().zip(types).map(|(value, of)| TypedValue::new(value, of))))
 }
 
 /// Returns the query within a utility statement, preceded by blanks so that it keeps its offset in `text`. Returns
@@ -289,16 +294,16 @@ fn isolated_query(text: &str, database: &str) -> Result<Option<String>> {
     Ok(isolated_query(&inner, database)?.map(|query| " ".repeat(offset) + &query))
 }
 
-impl Call<'_, '_> {
+impl FunctionCall<'_, '_> {
     /// Runs a utility statement of the body.
-    pub(super) fn utility(&self, sql: &Sql, purpose: Purpose) -> Result<Source> {
+    pub(super) fn utility(&self, sql: &Sql, purpose: RowConsumer) -> Result<RowSource> {
         let (parsed, values) = with_statement(sql, |text, parsed| {
             let Some(query) = isolated_query(text, &self.frame.runtime().facts.database)? else {
                 return Ok((parsed, Vec::new()));
             };
             let analyse = |text: &str, types: &[u32]| Query::analyse(self.frame, &parse_one(text)?, types);
             let (_, binding, edits) = self.bind((&query, parse_one(&query)?.node), sql.scope, analyse)?;
-            let typed = |(value, own): (Value, &Parameter)| Typed { value, oid: own.oid, type_mod: own.type_mod };
+            let typed = |(value, own): (Value, &Parameter)| TypedValue { value, oid: own.oid, type_mod: own.type_mod };
             let values = Vec::from_iter(binding.arguments(self)?.into_iter().zip(&binding.parameters).map(typed));
             Ok((edits.apply(text).map_or(Ok(parsed), |text| parse_one(&text))?, values))
         })?;

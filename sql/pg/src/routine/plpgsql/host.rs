@@ -5,10 +5,10 @@ use rupg_common::{Error, Level, Result, SqlState};
 use rupg_types::{Value, oid};
 
 use super::{
-    Call,
+    FunctionCall,
     compiled::is_on,
     rows::LoopRows,
-    types::{Typed, cast},
+    types::{TypedValue, cast},
     variables::Row,
 };
 use crate::{
@@ -17,9 +17,9 @@ use crate::{
     parse::plpgsql::{condition_states, error_of, extra_check, report_of},
 };
 
-impl Host for Call<'_, '_> {
+impl Host for FunctionCall<'_, '_> {
     type Error = Error;
-    type Value = Typed;
+    type Value = TypedValue;
     type Row = Row;
     type Rows = LoopRows;
 
@@ -36,13 +36,13 @@ impl Host for Call<'_, '_> {
         condition_states(name).into_iter().next()
     }
     #[inline]
-    fn constant(constant: Constant) -> Typed {
+    fn constant(constant: Constant) -> TypedValue {
         match constant {
-            Constant::Null => Typed::NULL,
-            Constant::Boolean(value) => Typed::new(Value::Bool(value), oid::BOOL),
-            Constant::Integer(value) => Typed::new(Value::Int4(value), oid::INT4),
-            Constant::BigInteger(value) => Typed::new(Value::Int8(value), oid::INT8),
-            Constant::Text(value) => Typed::new(Value::Text(value), oid::TEXT),
+            Constant::Null => TypedValue::NULL,
+            Constant::Boolean(value) => TypedValue::new(Value::Bool(value), oid::BOOL),
+            Constant::Integer(value) => TypedValue::new(Value::Int4(value), oid::INT4),
+            Constant::BigInteger(value) => TypedValue::new(Value::Int8(value), oid::INT8),
+            Constant::Text(value) => TypedValue::new(Value::Text(value), oid::TEXT),
         }
     }
 
@@ -69,14 +69,14 @@ impl Host for Call<'_, '_> {
         host.check_notice(&notice).map(|()| host.notice(notice))
     }
 
-    fn read(&self, variable: VariableId) -> Typed {
+    fn read(&self, variable: VariableId) -> TypedValue {
         self.value_of(variable)
     }
     #[inline]
     fn set(&mut self, variable: VariableId, constant: Constant) {
         overwrite(&mut self.values[variable], Self::constant(constant).value);
     }
-    fn assign(&mut self, target: &Target, value: Typed) -> Result<()> {
+    fn assign(&mut self, target: &Target, value: TypedValue) -> Result<()> {
         self.store_target(target, value)
     }
     fn assign_expression(&mut self, target: &Target, expression: &Sql) -> Result<()> {
@@ -85,21 +85,21 @@ impl Host for Call<'_, '_> {
     fn assign_row(&mut self, destination: &Destination, row: Row) -> Result<()> {
         self.store_row(destination, &row.shape, row.values)
     }
-    fn assign_element(&mut self, destination: &Destination, value: Typed) -> Result<()> {
+    fn assign_element(&mut self, destination: &Destination, value: TypedValue) -> Result<()> {
         self.store_array_element(destination, value)
     }
 
-    fn evaluate(&mut self, expression: &Sql) -> Result<Typed> {
+    fn evaluate(&mut self, expression: &Sql) -> Result<TypedValue> {
         self.value_of_expression(expression)
     }
     #[inline]
     fn is_true(&mut self, condition: &Sql) -> Result<bool> {
         self.truth_of(condition)
     }
-    fn integer(&self, value: Typed) -> Result<Option<i32>> {
+    fn integer(&self, value: TypedValue) -> Result<Option<i32>> {
         Ok(if let Value::Int4(number) = cast(self.frame, value, oid::INT4, -1)? { Some(number) } else { None })
     }
-    fn text(&self, typed: &Typed) -> Result<Option<String>> {
+    fn text(&self, typed: &TypedValue) -> Result<Option<String>> {
         if let (Value::Text(text), oid::TEXT | oid::REFCURSOR) = (&typed.value, typed.oid) {
             return Ok(Some(text.clone()));
         }
@@ -107,21 +107,21 @@ impl Host for Call<'_, '_> {
         runtime.activate();
         (!typed.value.is_null()).then(|| runtime.output(typed.oid, &typed.value)).transpose()
     }
-    fn elements(&self, array: Typed, slice: usize, destination: &Destination) -> Result<Vec<Typed>> {
+    fn elements(&self, array: TypedValue, slice: usize, destination: &Destination) -> Result<Vec<TypedValue>> {
         self.split_array(array, slice, destination)
     }
 
-    fn execute(&mut self, command: &Command<'_, Typed>, limit: Option<u64>) -> Result<Outcome<Row>> {
+    fn execute(&mut self, command: &Command<'_, TypedValue>, limit: Option<u64>) -> Result<Outcome<Row>> {
         self.outcome(command, limit)
     }
-    fn describe_parameters(&mut self, command: &Command<'_, Typed>) -> Result<Option<String>> {
+    fn describe_parameters(&mut self, command: &Command<'_, TypedValue>) -> Result<Option<String>> {
         self.list_parameters(command)
     }
     fn call(&mut self, statement: &Sql) -> Result<()> {
         self.call_procedure(statement)
     }
 
-    fn open_rows(&mut self, command: &Command<'_, Typed>) -> Result<LoopRows> {
+    fn open_rows(&mut self, command: &Command<'_, TypedValue>) -> Result<LoopRows> {
         self.start_loop(command)
     }
     fn cursor_rows(&mut self, cursor: &str) -> Result<LoopRows> {
@@ -140,7 +140,7 @@ impl Host for Call<'_, '_> {
     fn open_cursor(
         &mut self,
         name: Option<String>,
-        command: &Command<'_, Typed>,
+        command: &Command<'_, TypedValue>,
         scroll: Option<bool>,
     ) -> Result<String> {
         self.open_named(name, command, scroll)
@@ -152,17 +152,17 @@ impl Host for Call<'_, '_> {
         self.frame.session()?.close_cursor(cursor)
     }
 
-    fn check_result(&self, value: &Typed) -> Result<()> {
+    fn check_result(&self, value: &TypedValue) -> Result<()> {
         self.check_is_row(value)
     }
     fn return_next(&mut self, expression: Option<&Sql>) -> Result<()> {
         let value = expression.map(|expression| self.next_result(expression)).transpose()?;
         self.add_result(value)
     }
-    fn return_query(&mut self, command: &Command<'_, Typed>) -> Result<u64> {
+    fn return_query(&mut self, command: &Command<'_, TypedValue>) -> Result<u64> {
         self.add_query(command)
     }
-    fn finish(&mut self, value: Option<Typed>) -> Result<()> {
+    fn finish(&mut self, value: Option<TypedValue>) -> Result<()> {
         if self.function.is_set { Ok(()) } else { self.add_result(value) }
     }
 

@@ -29,9 +29,9 @@ use rupg_common::Result;
 use rupg_types::{Array, Value, oid};
 
 use self::{
-    compiled::Compiled,
-    results::Results,
-    types::{Shape, Typed},
+    compiled::CompiledFunction,
+    results::CallResult,
+    types::{RowShape, TypedValue},
 };
 pub(super) use self::{compiled::clear_cache, dynamic::DynamicQueries, results::ResultSet, types::TypeCache};
 use super::frame::Frame;
@@ -45,27 +45,27 @@ use crate::{
 };
 
 /// One running call of a function.
-struct Call<'a, 'b> {
+struct FunctionCall<'a, 'b> {
     frame: &'a Frame<'b>,
-    function: &'a Compiled,
+    function: &'a CompiledFunction,
     /// The values of the variables. A simple expression reads them in place, as its registers.
     values: Vec<Value>,
     /// For each variable that is not a scalar: the type and the fields of its current value.
-    shapes: Vec<Option<Rc<Shape>>>,
-    results: Results,
+    shapes: Vec<Option<Rc<RowShape>>>,
+    results: CallResult,
     /// The number of running FOR loops over a statement that writes.
     writing_loops: usize,
     /// The statement of the cursor that was fetched from last, with its columns.
-    fetched: Option<(Arc<dyn AsRef<Statement>>, Rc<Shape>)>,
+    fetched: Option<(Arc<dyn AsRef<Statement>>, Rc<RowShape>)>,
     /// In a trigger function: the system columns of the first two variables, NEW and OLD. Otherwise empty.
     system_columns: &'a [SystemColumns],
 }
 
-impl<'a, 'b> Call<'a, 'b> {
-    fn new(frame: &'a Frame<'b>, function: &'a Compiled, results: Results) -> Self {
+impl<'a, 'b> FunctionCall<'a, 'b> {
+    fn new(frame: &'a Frame<'b>, function: &'a CompiledFunction, results: CallResult) -> Self {
         let count = function.program.variables.len();
         let (values, shapes) = ((0..count).map(|_| Value::Null).collect(), vec![None; count]);
-        Call { frame, function, values, shapes, results, writing_loops: 0, fetched: None, system_columns: &[] }
+        FunctionCall { frame, function, values, shapes, results, writing_loops: 0, fetched: None, system_columns: &[] }
     }
 
     fn run(mut self) -> Result<ResultSet> {
@@ -86,16 +86,16 @@ pub(super) fn function(
 ) -> Result<ResultSet> {
     let collation = collations::of_routine(known.argtypes.len(), types).1;
     let types = types.get(..known.argtypes.len()).unwrap_or(types);
-    let function = Compiled::of(frame, known, (types, gives), collation, None)?;
-    let mut call = Call::new(frame, &function, Results::of_function(frame, &function, list)?);
+    let function = CompiledFunction::of(frame, known, (types, gives), collation, None)?;
+    let mut call = FunctionCall::new(frame, &function, CallResult::of_function(frame, &function, list)?);
     let outputs = function.outputs.iter().map(|id| (*id, Value::Null, oid::RECORD));
     let inputs = function.inputs.iter().zip(arguments).zip(types).map(|((id, value), of)| (*id, value.clone(), *of));
     for (id, value, given) in outputs.chain(inputs) {
         let declared = function.program.variables[id].data_type;
         match declared.class {
             TypeClass::Scalar => call.values[id] = value,
-            TypeClass::Composite => call.store(id, Typed::new(value, declared.oid))?,
-            TypeClass::Record | TypeClass::Any => call.store(id, Typed::new(value, given))?,
+            TypeClass::Composite => call.store(id, TypedValue::new(value, declared.oid))?,
+            TypeClass::Record | TypeClass::Any => call.store(id, TypedValue::new(value, given))?,
         }
     }
     call.run()
@@ -103,8 +103,8 @@ pub(super) fn function(
 
 /// Runs the code of DO. `checks_syntax` is false if its SQL has been parsed before.
 pub(super) fn inline(frame: &Frame<'_>, code: &str, checks_syntax: bool) -> Result<ResultSet> {
-    let function = Compiled::inline(frame, code, checks_syntax)?;
-    Call::new(frame, &function, Results::of_function(frame, &function, None)?).run()
+    let function = CompiledFunction::inline(frame, code, checks_syntax)?;
+    FunctionCall::new(frame, &function, CallResult::of_function(frame, &function, None)?).run()
 }
 
 /// Runs a trigger function. Returns its row, or `None` for NULL.
@@ -115,9 +115,9 @@ pub(super) fn trigger(frame: &Frame<'_>, known: &Function, event: TriggerCall<'_
         let generated = row.iter_mut().zip(&table.columns).filter(|(_, column)| column.generated != 0);
         generated.for_each(|(value, _)| *value = Value::Null);
     }
-    let function = Compiled::of(frame, known, (&[], oid::TRIGGER), None, Some(trigger.oid))?;
+    let function = CompiledFunction::of(frame, known, (&[], oid::TRIGGER), None, Some(trigger.oid))?;
     let shape = function.table_shape(frame, table);
-    let mut call = Call::new(frame, &function, Results::of_trigger(Rc::clone(&shape)));
+    let mut call = FunctionCall::new(frame, &function, CallResult::of_trigger(Rc::clone(&shape)));
     call.system_columns = &system_columns;
     let [new, old] = [new, old].map(|row| row.map_or(Value::Null, |row| shape.row(row)));
     let arguments = Vec::from_iter(trigger.args.iter().map(|argument| Some(Value::Text(argument.clone()))));
@@ -145,8 +145,8 @@ pub(super) fn trigger(frame: &Frame<'_>, known: &Function, event: TriggerCall<'_
 
 /// Runs the function of an event trigger. `variables` are the values of `TG_EVENT` and `TG_TAG`.
 pub(super) fn event_trigger(frame: &Frame<'_>, known: &Function, variables: [&str; 2]) -> Result<()> {
-    let function = Compiled::of(frame, known, (&[], oid::VOID), None, Some(0))?;
-    let mut call = Call::new(frame, &function, Results::of_function(frame, &function, None)?);
+    let function = CompiledFunction::of(frame, known, (&[], oid::VOID), None, Some(0))?;
+    let mut call = FunctionCall::new(frame, &function, CallResult::of_function(frame, &function, None)?);
     call.values.iter_mut().zip(variables).for_each(|(variable, value)| *variable = Value::text(value));
     call.run().map(drop)
 }

@@ -18,11 +18,11 @@ use rupg_sql::nodes::Node;
 use rupg_types::{Value, oid};
 
 use super::{
-    Call,
-    arithmetic::Arithmetic,
-    bind::Binding,
+    FunctionCall,
+    arithmetic::IntegerExpr,
+    bind::VariableBinding,
     dynamic,
-    types::{Shape, Typed, cast},
+    types::{RowShape, TypedValue, cast},
     variables::Row,
 };
 use crate::{
@@ -58,7 +58,7 @@ pub(super) struct Query {
     /// The part that yields the rows and the count; `None` if rules have removed it.
     main: Option<usize>,
     /// The columns of the result; `None` if the statement returns no rows by its form.
-    pub columns: Option<Rc<Shape>>,
+    pub columns: Option<Rc<RowShape>>,
     pub kind: CommandKind,
     /// Running the query shows in the session: it calls a volatile or a user's function, or locks rows.
     pub has_effects: bool,
@@ -102,7 +102,7 @@ impl Query {
                 Some(write) => write.returning.is_some(),
                 None => !parsed.is_call() || !query.out_args.is_empty(),
             };
-            has_rows.then(|| Shape::of_result(statement))
+            has_rows.then(|| RowShape::of_result(statement))
         });
         let (kind, tag) = match parsed.write_kind() {
             Some(WriteKind::Insert) => (CommandKind::Write, "INSERT"),
@@ -165,14 +165,14 @@ impl Query {
 /// A query of a function's body, with its variables as parameters.
 pub(super) struct BoundQuery {
     query: Rc<Query>,
-    pub binding: Binding,
+    pub binding: VariableBinding,
     /// A simple expression with its type and type modifier. Its registers are the variables, and its subplans are the
     /// parameters that stand for fields.
     simple: Option<(Scalar, u32, i32)>,
     /// The same expression, if it only computes with integers and booleans.
-    arithmetic: Option<Arithmetic>,
+    arithmetic: Option<IntegerExpr>,
     /// For an assignment of a string constant: the constant, and its value once it has been read as the target's type.
-    pub literal: Option<(String, OnceCell<Typed>)>,
+    pub literal: Option<(String, OnceCell<TypedValue>)>,
     /// If the expression appends to the array in a variable: that variable, and the new element.
     pub append: Option<(VariableId, Scalar)>,
     /// The generation of the catalog view in which the query was last found to be valid.
@@ -185,7 +185,7 @@ pub(super) struct BoundQuery {
 }
 
 impl BoundQuery {
-    fn new(frame: &Frame<'_>, query: Query, binding: Binding, mode: SqlMode) -> Result<Self> {
+    fn new(frame: &Frame<'_>, query: Query, binding: VariableBinding, mode: SqlMode) -> Result<Self> {
         let runtime = frame.runtime();
         let simple = match query.single().and_then(|only| only.expressions.as_deref()) {
             Some([only]) if mode != SqlMode::Statement => Some(on_variables(only.expr().clone(), &binding)),
@@ -200,7 +200,7 @@ impl BoundQuery {
             _ => None,
         });
         let looks_up_objects = query.reads_catalog || query.statements().any(looks_up_objects);
-        let arithmetic = simple.as_ref().and_then(Arithmetic::of);
+        let arithmetic = simple.as_ref().and_then(IntegerExpr::of);
         let column = query.columns.as_ref().and_then(|columns| columns.fields.first());
         let simple = simple.zip(column).map(|(expr, column)| (Scalar::new(expr), column.oid, column.type_mod));
         if let Some(session) = runtime.host().statements() {
@@ -238,7 +238,7 @@ impl BoundQuery {
 }
 
 /// Makes an expression read the variables themselves instead of its parameters.
-fn on_variables(mut expr: Expr, binding: &Binding) -> Expr {
+fn on_variables(mut expr: Expr, binding: &VariableBinding) -> Expr {
     expr.each_mut(0, &mut |expr, _| {
         let ExprKind::Param(number) = expr.kind else { return false };
         let Some(parameter) = binding.parameters.get(number.wrapping_sub(1)) else { return true };
@@ -252,13 +252,13 @@ fn on_variables(mut expr: Expr, binding: &Binding) -> Expr {
 }
 
 /// The inputs of a simple expression.
-struct Variables<'a, 'b> {
-    call: &'a Call<'a, 'b>,
-    binding: &'a Binding,
+struct ExpressionInputs<'a, 'b> {
+    call: &'a FunctionCall<'a, 'b>,
+    binding: &'a VariableBinding,
     runtime: &'a Runtime<'a>,
 }
 
-impl Environment for Variables<'_, '_> {
+impl Environment for ExpressionInputs<'_, '_> {
     fn registers(&self) -> &[Value] {
         &self.call.values
     }
@@ -318,7 +318,7 @@ pub(super) fn in_sql<T>(mode: SqlMode, text: &Rc<str>, work: impl FnOnce() -> Re
 }
 
 /// Returns the mode and the text of a command, for [`in_sql`].
-pub(super) fn text_of<'c>(command: &'c Command<'_, Typed>) -> (SqlMode, &'c Rc<str>) {
+pub(super) fn text_of<'c>(command: &'c Command<'_, TypedValue>) -> (SqlMode, &'c Rc<str>) {
     match command {
         Command::Static(sql) => (sql.mode, &sql.text),
         Command::Dynamic(text, _) => (SqlMode::Statement, text),
@@ -346,7 +346,7 @@ pub(super) fn with_statement<T>(sql: &Sql, work: impl FnOnce(&str, ParsedStateme
 
 /// What the caller of a statement does with its rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum RowConsumer {
     /// It takes any statement.
     Execute,
     /// FOR or OPEN.
@@ -354,15 +354,15 @@ pub(super) enum Purpose {
     ReturnQuery,
 }
 
-impl Purpose {
+impl RowConsumer {
     /// Fails if the caller needs rows. `tag` names the command that returns none, and `text` is its text.
     pub(super) fn check_without_rows(self, tag: &str, text: &str) -> Result<()> {
         match self {
-            Purpose::Execute => Ok(()),
-            Purpose::Cursor => {
+            RowConsumer::Execute => Ok(()),
+            RowConsumer::Cursor => {
                 Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, format!("cannot open {tag} query as cursor")))
             }
-            Purpose::ReturnQuery => {
+            RowConsumer::ReturnQuery => {
                 let error = Error::new(SqlState::SYNTAX_ERROR, format!("{tag} query does not return tuples"));
                 Err(error.with_context(SqlMode::Statement.describe(text)))
             }
@@ -375,33 +375,33 @@ impl Purpose {
 }
 
 /// A statement that is ready to yield its result.
-pub(super) enum Source {
+pub(super) enum RowSource {
     /// A query whose tables are locked, with the values of its parameters.
     Query(Rc<Query>, Vec<Value>),
     /// The rows of a utility statement that has run.
-    Rows(Rc<Shape>, Rows),
+    Rows(Rc<RowShape>, Rows),
     /// The row count of a utility statement that has run and returns no rows.
     Count(u64),
 }
 
-impl Source {
-    pub(super) fn columns(&self) -> Option<Rc<Shape>> {
+impl RowSource {
+    pub(super) fn columns(&self) -> Option<Rc<RowShape>> {
         match self {
-            Source::Query(query, _) => query.columns.clone(),
-            Source::Rows(shape, _) => Some(Rc::clone(shape)),
-            Source::Count(_) => None,
+            RowSource::Query(query, _) => query.columns.clone(),
+            RowSource::Rows(shape, _) => Some(Rc::clone(shape)),
+            RowSource::Count(_) => None,
         }
     }
 
     /// Hands the rows to `sink`, and returns the row count.
     pub(super) fn run(self, frame: &Frame<'_>, limit: Option<u64>, sink: &mut RowSink<'_>) -> Result<u64> {
         match self {
-            Source::Query(query, parameters) => query.run(frame, &parameters, limit, sink),
-            Source::Rows(_, rows) => {
+            RowSource::Query(query, parameters) => query.run(frame, &parameters, limit, sink),
+            RowSource::Rows(_, rows) => {
                 let count = rows.len() as u64;
                 rows.into_iter().try_for_each(sink).map(|()| count)
             }
-            Source::Count(count) => Ok(count),
+            RowSource::Count(count) => Ok(count),
         }
     }
 
@@ -416,7 +416,7 @@ impl Source {
     }
 }
 
-impl Call<'_, '_> {
+impl FunctionCall<'_, '_> {
     /// Returns the analysed form of an SQL text for the current catalog and variables; `None` for a utility statement.
     #[inline]
     pub(super) fn bound(&self, sql: &Sql) -> Result<Option<Rc<BoundQuery>>> {
@@ -472,7 +472,8 @@ impl Call<'_, '_> {
     #[inline]
     pub(super) fn compute(&self, expression: &Scalar, bound: &BoundQuery) -> Result<Value> {
         let runtime = self.frame.runtime();
-        let value = expression.eval(&mut Variables { call: self, binding: &bound.binding, runtime: &runtime })?;
+        let value =
+            expression.eval(&mut ExpressionInputs { call: self, binding: &bound.binding, runtime: &runtime })?;
         if bound.query.has_effects {
             self.frame.refresh()?;
         }
@@ -505,7 +506,7 @@ impl Call<'_, '_> {
     }
 
     #[inline]
-    pub(super) fn value_of_expression(&self, sql: &Sql) -> Result<Typed> {
+    pub(super) fn value_of_expression(&self, sql: &Sql) -> Result<TypedValue> {
         match sql.variable {
             Some(id) => Ok(self.value_of(id)),
             None => self.value_of_query(sql, &*self.expression(sql)?),
@@ -513,23 +514,23 @@ impl Call<'_, '_> {
     }
 
     #[inline]
-    pub(super) fn value_of_query(&self, sql: &Sql, bound: &BoundQuery) -> Result<Typed> {
+    pub(super) fn value_of_query(&self, sql: &Sql, bound: &BoundQuery) -> Result<TypedValue> {
         match &bound.simple {
-            Some((_, oid, _)) if let Some(value) = self.integer_of(bound, *oid) => Ok(Typed::new(value, *oid)),
+            Some((_, oid, _)) if let Some(value) = self.integer_of(bound, *oid) => Ok(TypedValue::new(value, *oid)),
             Some((simple, oid, type_mod)) => {
-                Ok(Typed { value: self.compute(simple, bound)?, oid: *oid, type_mod: *type_mod })
+                Ok(TypedValue { value: self.compute(simple, bound)?, oid: *oid, type_mod: *type_mod })
             }
             None => self.value_from_executor(sql),
         }
     }
 
     #[inline(never)]
-    fn value_from_executor(&self, sql: &Sql) -> Result<Typed> {
+    fn value_from_executor(&self, sql: &Sql) -> Result<TypedValue> {
         let Outcome { count, first, .. } = self.outcome(&Command::Static(sql), Some(2))?;
         let Row { shape, values } = first.ok_or_else(|| Error::internal("an expression without a result"))?;
         let (width, line) = (shape.fields.len(), || format!("query: {}", sql.text));
         let error = match (width, count) {
-            (1, 0 | 1) => return Ok(shape.typed(values).next().unwrap_or(Typed::NULL)),
+            (1, 0 | 1) => return Ok(shape.typed(values).next().unwrap_or(TypedValue::NULL)),
             (1, _) => {
                 Error::new(SqlState::CARDINALITY_VIOLATION, "query returned more than one row").with_context(line())
             }
@@ -543,7 +544,7 @@ impl Call<'_, '_> {
     }
 
     /// Returns the analysed form of a statement with its tables locked; `None` for a utility statement.
-    fn locked(&self, sql: &Sql, purpose: Purpose) -> Result<Option<Rc<BoundQuery>>> {
+    fn locked(&self, sql: &Sql, purpose: RowConsumer) -> Result<Option<Rc<BoundQuery>>> {
         loop {
             let Some(bound) = self.bound(sql)? else { return Ok(None) };
             purpose.check(&bound.query, &sql.text)?;
@@ -553,13 +554,13 @@ impl Call<'_, '_> {
         }
     }
 
-    fn source_of(&self, sql: &Sql, bound: &BoundQuery) -> Result<Source> {
+    fn source_of(&self, sql: &Sql, bound: &BoundQuery) -> Result<RowSource> {
         let arguments = bound.binding.arguments(self).map_err(|error| error.with_context(sql.mode.describe(&sql.text)));
-        Ok(Source::Query(Rc::clone(&bound.query), arguments?))
+        Ok(RowSource::Query(Rc::clone(&bound.query), arguments?))
     }
 
     /// Makes a statement ready to run. A utility statement runs at once.
-    pub(super) fn source(&self, command: &Command<'_, Typed>, purpose: Purpose) -> Result<Source> {
+    pub(super) fn source(&self, command: &Command<'_, TypedValue>, purpose: RowConsumer) -> Result<RowSource> {
         match command {
             Command::Static(sql) => match self.locked(sql, purpose)? {
                 Some(bound) => self.source_of(sql, &bound),
@@ -570,12 +571,17 @@ impl Call<'_, '_> {
     }
 
     /// Runs a statement, and keeps its first row.
-    pub(super) fn outcome(&self, command: &Command<'_, Typed>, limit: Option<u64>) -> Result<Outcome<Row>> {
-        self.first_row(self.source(command, Purpose::Execute)?, text_of(command), limit)
+    pub(super) fn outcome(&self, command: &Command<'_, TypedValue>, limit: Option<u64>) -> Result<Outcome<Row>> {
+        self.first_row(self.source(command, RowConsumer::Execute)?, text_of(command), limit)
     }
 
-    fn first_row(&self, source: Source, (mode, text): (SqlMode, &Rc<str>), limit: Option<u64>) -> Result<Outcome<Row>> {
-        let kind = if let Source::Query(query, _) = &source { query.kind } else { CommandKind::Utility };
+    fn first_row(
+        &self,
+        source: RowSource,
+        (mode, text): (SqlMode, &Rc<str>),
+        limit: Option<u64>,
+    ) -> Result<Outcome<Row>> {
+        let kind = if let RowSource::Query(query, _) = &source { query.kind } else { CommandKind::Utility };
         let (columns, mut values) = (source.columns(), None);
         let mut keep_first = |row: Vec<Value>| -> Result<()> {
             values.get_or_insert(row);
@@ -588,7 +594,7 @@ impl Call<'_, '_> {
 
     /// Runs CALL, and assigns the output parameters (manual, 43.6.3).
     pub(super) fn call_procedure(&mut self, sql: &Sql) -> Result<()> {
-        let bound = self.locked(sql, Purpose::Execute)?.ok_or_else(|| Error::internal("CALL is no query"))?;
+        let bound = self.locked(sql, RowConsumer::Execute)?.ok_or_else(|| Error::internal("CALL is no query"))?;
         let mut targets = Vec::new();
         for output in bound.query.parts.iter().flat_map(|part| &part.nested.statement.query().out_args) {
             let number = if let ExprKind::Param(number) = output.expr.kind { number } else { 0 };
@@ -612,8 +618,8 @@ impl Call<'_, '_> {
     }
 
     /// Lists the parameters of a statement with their values, for `#print_strict_params`.
-    pub(super) fn list_parameters(&self, command: &Command<'_, Typed>) -> Result<Option<String>> {
-        let named: Vec<(String, Typed)> = match command {
+    pub(super) fn list_parameters(&self, command: &Command<'_, TypedValue>) -> Result<Option<String>> {
+        let named: Vec<(String, TypedValue)> = match command {
             Command::Static(sql) => {
                 let Some(bound) = self.bound(sql)? else { return Ok(None) };
                 let mut ids = Vec::from_iter(bound.binding.parameters.iter().map(|parameter| parameter.variable));

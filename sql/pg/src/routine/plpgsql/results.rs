@@ -8,10 +8,10 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Record, Value, oid};
 
 use super::{
-    Call,
-    compiled::Compiled,
-    query::{Purpose, in_sql, text_of},
-    types::{Shape, Typed, cast},
+    FunctionCall,
+    compiled::CompiledFunction,
+    query::{RowConsumer, in_sql, text_of},
+    types::{RowShape, TypedValue, cast},
 };
 use crate::{
     Runtime,
@@ -82,31 +82,35 @@ impl ValueStream for ResultSet {
 
 /// What a call must return, and what it has returned so far.
 #[derive(Default)]
-pub(super) struct Results {
+pub(super) struct CallResult {
     pub values: ResultSet,
     /// The call returns rows.
     is_row: bool,
     /// The fields that those rows must have; `None` if any will do.
-    expected: Option<Rc<Shape>>,
+    expected: Option<Rc<RowShape>>,
     /// The caller expects the only field of the row instead of the row.
     is_bare: bool,
 }
 
-impl Results {
+impl CallResult {
     /// `list` is the column definition list of a call in FROM.
-    pub(super) fn of_function(frame: &Frame<'_>, function: &Compiled, list: Option<Vec<Field>>) -> Result<Self> {
+    pub(super) fn of_function(
+        frame: &Frame<'_>,
+        function: &CompiledFunction,
+        list: Option<Vec<Field>>,
+    ) -> Result<Self> {
         let is_bare = !function.is_set && list.as_ref().is_some_and(|list| list.len() == 1);
         let expected = match function.gives {
-            oid::RECORD => function.output_row.clone().or_else(|| list.map(|list| Shape::new(oid::RECORD, list))),
-            gives if function.gives_composite => Some(Shape::of_type(frame, gives)?),
+            oid::RECORD => function.output_row.clone().or_else(|| list.map(|list| RowShape::new(oid::RECORD, list))),
+            gives if function.gives_composite => Some(RowShape::of_type(frame, gives)?),
             _ => None,
         };
         let values = if function.is_set { ResultSet::spilling(frame) } else { ResultSet::default() };
-        Ok(Results { values, is_row: expected.is_some() || function.gives == oid::RECORD, expected, is_bare })
+        Ok(CallResult { values, is_row: expected.is_some() || function.gives == oid::RECORD, expected, is_bare })
     }
 
-    pub(super) fn of_trigger(table: Rc<Shape>) -> Self {
-        Results { is_row: true, expected: Some(table), ..Results::default() }
+    pub(super) fn of_trigger(table: Rc<RowShape>) -> Self {
+        CallResult { is_row: true, expected: Some(table), ..CallResult::default() }
     }
 }
 
@@ -124,8 +128,8 @@ fn check_types(returned: &[u32], expected: &[Field], message: &str) -> Result<()
     Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_detail(detail))
 }
 
-impl Call<'_, '_> {
-    pub(super) fn check_is_row(&self, typed: &Typed) -> Result<()> {
+impl FunctionCall<'_, '_> {
+    pub(super) fn check_is_row(&self, typed: &TypedValue) -> Result<()> {
         if !self.results.is_row || matches!(typed.value, Value::Null | Value::Record(_)) {
             return Ok(());
         }
@@ -134,29 +138,29 @@ impl Call<'_, '_> {
     }
 
     /// Evaluates the expression of RETURN NEXT. Fails with 55000 for a record variable that has no value.
-    pub(super) fn next_result(&self, expression: &Sql) -> Result<Typed> {
+    pub(super) fn next_result(&self, expression: &Sql) -> Result<TypedValue> {
         let is_record = |id: &usize| self.function.program.variables[*id].data_type.class == TypeClass::Record;
         expression.variable.filter(is_record).map(|id| self.shape_of(id)).transpose()?;
         self.value_of_expression(expression)
     }
 
     /// Returns the current values of the output parameters, as one value.
-    fn outputs(&self) -> Typed {
+    fn outputs(&self) -> TypedValue {
         match (&self.function.output_row, &self.function.outputs[..]) {
             (Some(shape), all) => {
-                Typed::new(shape.row(all.iter().map(|id| self.values[*id].clone()).collect()), oid::RECORD)
+                TypedValue::new(shape.row(all.iter().map(|id| self.values[*id].clone()).collect()), oid::RECORD)
             }
             (None, [only]) => self.value_of(*only),
-            (None, _) => Typed::new(Value::Text(String::new()), oid::VOID),
+            (None, _) => TypedValue::new(Value::Text(String::new()), oid::VOID),
         }
     }
 
     /// Converts a value to the type of the result. The fields of a row must have exactly the expected types.
-    fn converted(&self, typed: Typed) -> Result<Value> {
+    fn converted(&self, typed: TypedValue) -> Result<Value> {
         let (frame, gives) = (self.frame, self.function.gives);
         self.check_is_row(&typed)?;
         match (typed, &self.results.expected) {
-            (Typed { value: Value::Record(row), oid: of, .. }, Some(expected)) => {
+            (TypedValue { value: Value::Record(row), oid: of, .. }, Some(expected)) => {
                 let message = match gives {
                     oid::TRIGGER => "returned row structure does not match the structure of the triggering table",
                     _ => "returned record type does not match expected record type",
@@ -164,9 +168,9 @@ impl Call<'_, '_> {
                 check_types(&row.types, &expected.fields, message)?;
                 let row = match of == expected.oid && of != oid::RECORD {
                     true => Value::Record(row),
-                    false => expected.cast_row(frame, Typed::fields(*row))?,
+                    false => expected.cast_row(frame, TypedValue::fields(*row))?,
                 };
-                if gives == oid::TRIGGER { Ok(row) } else { cast(frame, Typed::new(row, expected.oid), gives, -1) }
+                if gives == oid::TRIGGER { Ok(row) } else { cast(frame, TypedValue::new(row, expected.oid), gives, -1) }
             }
             _ if gives == oid::TRIGGER => Ok(Value::Null),
             _ if gives == oid::VOID => Ok(Value::Text(String::new())),
@@ -176,7 +180,7 @@ impl Call<'_, '_> {
 
     /// Adds the value of RETURN or RETURN NEXT to the result, or without one the output parameters.
     #[inline]
-    pub(super) fn add_result(&mut self, typed: Option<Typed>) -> Result<()> {
+    pub(super) fn add_result(&mut self, typed: Option<TypedValue>) -> Result<()> {
         match typed {
             Some(typed) if !self.results.is_row && typed.oid == self.function.gives && typed.oid != oid::VOID => {
                 self.results.values.push(typed.value)
@@ -186,7 +190,7 @@ impl Call<'_, '_> {
     }
 
     #[inline(never)]
-    fn add_converted(&mut self, typed: Option<Typed>) -> Result<()> {
+    fn add_converted(&mut self, typed: Option<TypedValue>) -> Result<()> {
         let value = match (self.converted(typed.unwrap_or_else(|| self.outputs()))?, &self.results.expected) {
             (Value::Record(row), _) if self.results.is_bare => {
                 let Record { mut values, .. } = *row;
@@ -199,14 +203,14 @@ impl Call<'_, '_> {
     }
 
     /// Runs RETURN QUERY. The rows go straight from the executor into the result, unless they need a cast.
-    pub(super) fn add_query(&mut self, command: &Command<'_, Typed>) -> Result<u64> {
-        let (source, (mode, text)) = (self.source(command, Purpose::ReturnQuery)?, text_of(command));
+    pub(super) fn add_query(&mut self, command: &Command<'_, TypedValue>) -> Result<u64> {
+        let (source, (mode, text)) = (self.source(command, RowConsumer::ReturnQuery)?, text_of(command));
         let (frame, gives, is_row) = (self.frame, self.function.gives, self.results.is_row);
         let returned = source.columns().ok_or_else(|| Error::internal("RETURN QUERY without rows"))?;
         let expected = match &self.results.expected {
             Some(expected) => Rc::clone(expected),
             None if is_row => Rc::clone(&returned),
-            None => Shape::new(gives, vec![Field { name: String::new(), oid: gives, type_mod: -1 }]),
+            None => RowShape::new(gives, vec![Field { name: String::new(), oid: gives, type_mod: -1 }]),
         };
         in_sql(mode, text, || {
             let types = Vec::from_iter(returned.fields.iter().map(|field| field.oid));
@@ -222,7 +226,7 @@ impl Call<'_, '_> {
             let mut rows = ResultSet::spilling(frame);
             let count = source.run(frame, None, &mut |row| rows.push(returned.row(row)))?;
             while let Some(row) = rows.pop()? {
-                self.add_result(Some(Typed::new(row, oid::RECORD)))?;
+                self.add_result(Some(TypedValue::new(row, oid::RECORD)))?;
             }
             Ok(count)
         })

@@ -10,9 +10,9 @@ use rupg_common::{Error, Result};
 use rupg_types::{Array, Value, oid};
 
 use super::{
-    Call, dynamic,
-    query::{Purpose, Source, in_sql, parse_one, text_of},
-    types::{Shape, Typed},
+    FunctionCall, dynamic,
+    query::{RowConsumer, RowSource, in_sql, parse_one, text_of},
+    types::{RowShape, TypedValue},
 };
 use crate::{
     CursorMotion, Rows,
@@ -32,7 +32,7 @@ const LARGE_BATCHES: [u64; 2] = [FIRST_BATCH + VISIBLE_BATCH, 10 * VISIBLE_BATCH
 
 /// The remaining rows of a FOR loop.
 pub(super) struct LoopRows {
-    shape: Rc<Shape>,
+    shape: Rc<RowShape>,
     batch: RowBatch,
     /// The number of rows of `batch` that the loop has taken.
     taken: usize,
@@ -53,7 +53,7 @@ pub(super) struct LoopRows {
 }
 
 impl LoopRows {
-    fn new(shape: Rc<Shape>, rows: Rows, cursor: Option<String>) -> Self {
+    fn new(shape: Rc<RowShape>, rows: Rows, cursor: Option<String>) -> Self {
         LoopRows {
             shape,
             batch: RowBatch { count: rows.len() as u64, values: rows.into_iter().flatten().collect() },
@@ -98,7 +98,7 @@ fn whole_batches(rows: u64) -> u64 {
 }
 
 /// Returns a query that yields the given rows.
-fn query_over(frame: &Frame<'_>, shape: &Shape, rows: Rows) -> Result<Source> {
+fn query_over(frame: &Frame<'_>, shape: &RowShape, rows: Rows) -> Result<RowSource> {
     let runtime = frame.runtime();
     let types = shape.fields.iter().map(|field| shown_with(field.oid, field.type_mod, &*runtime));
     let definitions = Vec::from_iter(types.enumerate().map(|(at, name)| format!("c{at} {name}"))).join(", ");
@@ -106,20 +106,20 @@ fn query_over(frame: &Frame<'_>, shape: &Shape, rows: Rows) -> Result<Source> {
     let text =
         format!("SELECT {} FROM pg_catalog.unnest($1) AS given ({definitions})", Vec::from_iter(outputs).join(", "));
     let array = Array::one(rows.into_iter().map(|row| Some(shape.row(row))).collect());
-    dynamic::query(frame, &parse_one(&text)?, &[Typed::new(Value::Array(Box::new(array)), oid::RECORD_ARRAY)])
+    dynamic::query(frame, &parse_one(&text)?, &[TypedValue::new(Value::Array(Box::new(array)), oid::RECORD_ARRAY)])
 }
 
-fn columns(source: &Source) -> Result<Rc<Shape>> {
+fn columns(source: &RowSource) -> Result<Rc<RowShape>> {
     source.columns().ok_or_else(|| Error::internal("a cursor over a statement without rows"))
 }
 
-impl Call<'_, '_> {
-    pub(super) fn start_loop(&mut self, command: &Command<'_, Typed>) -> Result<LoopRows> {
-        let (frame, source, (mode, text)) = (self.frame, self.source(command, Purpose::Cursor)?, text_of(command));
+impl FunctionCall<'_, '_> {
+    pub(super) fn start_loop(&mut self, command: &Command<'_, TypedValue>) -> Result<LoopRows> {
+        let (frame, source, (mode, text)) = (self.frame, self.source(command, RowConsumer::Cursor)?, text_of(command));
         let (shape, runtime) = (columns(&source)?, frame.runtime());
-        let writes = matches!(&source, Source::Query(query, _) if query.kind == CommandKind::Write);
+        let writes = matches!(&source, RowSource::Query(query, _) if query.kind == CommandKind::Write);
         // A system table shows the catalog of the moment when it is read, which the loop's body may change.
-        let rows = if let (Source::Query(query, parameters), Some(session)) = (&source, runtime.host().statements())
+        let rows = if let (RowSource::Query(query, parameters), Some(session)) = (&source, runtime.host().statements())
             && let Some(prepared) = query.single().filter(|it| it.expressions.is_none() && !query.reads_catalog)
         {
             let name = in_sql(mode, text, || session.open_loop(&prepared.nested, parameters, runtime.call_scope()))?;
@@ -142,7 +142,7 @@ impl Call<'_, '_> {
     /// Starts a loop over an open cursor. It reads one row at a time, so that the cursor is on the loop's row.
     pub(super) fn start_cursor_loop(&self, name: &str) -> Result<LoopRows> {
         let session = self.frame.session()?;
-        let shape = Shape::of_result((*session.cursor_statement(name)?).as_ref());
+        let shape = RowShape::of_result((*session.cursor_statement(name)?).as_ref());
         session.pin_cursor(name, true);
         Ok(LoopRows::new(shape, Rows::new(), Some(name.to_owned())))
     }
@@ -175,17 +175,18 @@ impl Call<'_, '_> {
     pub(super) fn open_named(
         &self,
         name: Option<String>,
-        command: &Command<'_, Typed>,
+        command: &Command<'_, TypedValue>,
         scroll: Option<bool>,
     ) -> Result<String> {
-        let (frame, mut source, (mode, text)) = (self.frame, self.source(command, Purpose::Cursor)?, text_of(command));
+        let (frame, mut source, (mode, text)) =
+            (self.frame, self.source(command, RowConsumer::Cursor)?, text_of(command));
         in_sql(mode, text, || {
-            if !matches!(&source, Source::Query(query, _) if query.single().is_some()) {
+            if !matches!(&source, RowSource::Query(query, _) if query.single().is_some()) {
                 let shape = columns(&source)?;
                 source = query_over(frame, &shape, source.collect(frame)?)?;
             }
             match &source {
-                Source::Query(query, parameters) if let Some(prepared) = query.single() => {
+                RowSource::Query(query, parameters) if let Some(prepared) = query.single() => {
                     let session = frame.session()?;
                     let name = name.unwrap_or_else(|| session.new_cursor_name());
                     session.open_cursor(&name, &prepared.nested, parameters, frame.runtime().call_scope(), scroll)?;
@@ -215,7 +216,7 @@ impl Call<'_, '_> {
             let statement = session.cursor_statement(name)?;
             let shape = match self.fetched.take() {
                 Some((known, shape)) if Arc::ptr_eq(&known, &statement) => shape,
-                _ => Shape::of_result((*statement).as_ref()),
+                _ => RowShape::of_result((*statement).as_ref()),
             };
             self.store_row(destination, &shape, if count == 0 { shape.nulls() } else { values })?;
             self.fetched = Some((statement, shape));

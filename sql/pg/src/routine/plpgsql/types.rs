@@ -22,29 +22,29 @@ const FIRST_INITDB_OID: u32 = 10_000;
 
 /// A value with its type.
 #[derive(Clone, Debug)]
-pub(super) struct Typed {
+pub(super) struct TypedValue {
     pub value: Value,
     pub oid: u32,
     pub type_mod: i32,
 }
 
-impl Typed {
+impl TypedValue {
     /// A NULL whose cast to a domain checks the domain's constraints.
-    pub(super) const NULL: Typed = Typed::new(Value::Null, oid::TEXT);
+    pub(super) const NULL: TypedValue = TypedValue::new(Value::Null, oid::TEXT);
 
     pub(super) const fn new(value: Value, oid: u32) -> Self {
-        Typed { value, oid, type_mod: -1 }
+        TypedValue { value, oid, type_mod: -1 }
     }
 
     /// Returns the fields of a row.
-    pub(super) fn fields(row: Record) -> impl Iterator<Item = Typed> {
-        row.values.into_iter().zip(row.types).map(|(value, of)| Typed::new(value, of))
+    pub(super) fn fields(row: Record) -> impl Iterator<Item = TypedValue> {
+        row.values.into_iter().zip(row.types).map(|(value, of)| TypedValue::new(value, of))
     }
 }
 
 /// A row type, or the columns of a query.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Shape {
+pub(super) struct RowShape {
     /// `record` for a row without a named type.
     pub oid: u32,
     pub fields: Vec<Field>,
@@ -54,14 +54,14 @@ pub(super) struct Shape {
     names: Option<Arc<[String]>>,
 }
 
-impl Shape {
+impl RowShape {
     pub(super) fn new(oid: u32, fields: Vec<Field>) -> Rc<Self> {
-        Shape::collated(oid, fields, Vec::new())
+        RowShape::collated(oid, fields, Vec::new())
     }
 
     fn collated(oid: u32, fields: Vec<Field>, collations: Vec<u32>) -> Rc<Self> {
         let names = (oid == oid::RECORD).then(|| fields.iter().map(|field| field.name.clone()).collect());
-        Rc::new(Shape { oid, fields, collations, names })
+        Rc::new(RowShape { oid, fields, collations, names })
     }
 
     /// Returns the shape of a statement's rows.
@@ -69,7 +69,7 @@ impl Shape {
         let field = |column: Column| Field { name: column.name, oid: column.oid, type_mod: column.type_mod };
         let fields = Vec::from_iter(statement.columns().into_iter().map(field));
         let collations = (0..fields.len()).map(|at| statement.collation(at).map_or(0, |own| own.oid)).collect();
-        Shape::collated(oid::RECORD, fields, collations)
+        RowShape::collated(oid::RECORD, fields, collations)
     }
 
     /// Returns the shape of the row type `of`, whose fields are the columns of `relation`.
@@ -77,7 +77,7 @@ impl Shape {
         let view = frame.view();
         let collation = |(at, field): (usize, &Field)| view.names.column_collation((relation, at), field.oid);
         let collations = fields.iter().enumerate().map(|it| collation(it).map_or(0, |own| own.oid)).collect();
-        Shape::collated(of, fields, collations)
+        RowShape::collated(of, fields, collations)
     }
 
     /// Returns the shape of a variable of a composite type. That of a system table's row is a `record` whose modifier
@@ -85,15 +85,15 @@ impl Shape {
     pub(super) fn of_variable(frame: &Frame<'_>, declared: Type) -> Result<Rc<Self>> {
         let place = usize::try_from(declared.modifier).ok().filter(|_| declared.oid == oid::RECORD);
         let Some(table) = place.and_then(|place| relations::all().get(place)) else {
-            return Shape::of_type(frame, declared.oid);
+            return RowShape::of_type(frame, declared.oid);
         };
         let field = |(name, oid): &(&str, u32)| Field { name: (*name).to_owned(), oid: *oid, type_mod: -1 };
-        Ok(Shape::new(oid::RECORD, table.columns.iter().map(field).collect()))
+        Ok(RowShape::new(oid::RECORD, table.columns.iter().map(field).collect()))
     }
 
     /// Returns the shape of a row of the type `of`. Fields without a name are `f1`, `f2` and so on.
     pub(super) fn of_row(frame: &Frame<'_>, of: u32, row: &Record) -> Result<Rc<Self>> {
-        let named = if of == oid::RECORD { None } else { Some(Shape::of_type(frame, of)?) };
+        let named = if of == oid::RECORD { None } else { Some(RowShape::of_type(frame, of)?) };
         if let Some(named) = named.filter(|named| named.fields.len() == row.values.len()) {
             return Ok(named);
         }
@@ -102,7 +102,7 @@ impl Shape {
             oid: if *of == oid::UNKNOWN { oid::TEXT } else { *of },
             type_mod: -1,
         };
-        Ok(Shape::new(oid::RECORD, row.types.iter().enumerate().map(field).collect()))
+        Ok(RowShape::new(oid::RECORD, row.types.iter().enumerate().map(field).collect()))
     }
 
     /// Returns the shape of a composite type, or of a domain over one.
@@ -115,7 +115,7 @@ impl Shape {
         let unknown = || Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {of} does not exist"));
         let fields = rupg_analyze::row_type_fields(&*frame.runtime(), base).ok_or_else(unknown)?;
         let fields = fields.into_iter().map(|(name, oid, type_mod)| Field { name, oid, type_mod }).collect();
-        let shape = Shape::of_relation(frame, (base, types::row(base).map_or(0, |row| row.relid)), fields);
+        let shape = RowShape::of_relation(frame, (base, types::row(base).map_or(0, |row| row.relid)), fields);
         view.types.shapes.borrow_mut().insert(of, Rc::clone(&shape));
         Ok(shape)
     }
@@ -131,14 +131,14 @@ impl Shape {
     }
 
     /// Pairs the values of a row with the types of their fields.
-    pub(super) fn typed(&self, values: impl IntoIterator<Item = Value>) -> impl Iterator<Item = Typed> {
-        let typed = |(value, field): (Value, &Field)| Typed { value, oid: field.oid, type_mod: field.type_mod };
+    pub(super) fn typed(&self, values: impl IntoIterator<Item = Value>) -> impl Iterator<Item = TypedValue> {
+        let typed = |(value, field): (Value, &Field)| TypedValue { value, oid: field.oid, type_mod: field.type_mod };
         values.into_iter().zip(&self.fields).map(typed)
     }
 
     /// Builds a row of this shape by casting values in order. Missing ones are NULL, and extra ones are ignored.
-    pub(super) fn cast_row(&self, frame: &Frame<'_>, mut values: impl Iterator<Item = Typed>) -> Result<Value> {
-        let field = |field: &Field| cast(frame, values.next().unwrap_or(Typed::NULL), field.oid, field.type_mod);
+    pub(super) fn cast_row(&self, frame: &Frame<'_>, mut values: impl Iterator<Item = TypedValue>) -> Result<Value> {
+        let field = |field: &Field| cast(frame, values.next().unwrap_or(TypedValue::NULL), field.oid, field.type_mod);
         Ok(self.row(self.fields.iter().map(field).collect::<Result<_>>()?))
     }
 }
@@ -149,7 +149,7 @@ type CastKey = (u32, u32, i32);
 /// The row types and casts that have been looked up in one version of the catalog.
 #[derive(Default)]
 pub(in crate::routine) struct TypeCache {
-    shapes: RefCell<BTreeMap<u32, Rc<Shape>>>,
+    shapes: RefCell<BTreeMap<u32, Rc<RowShape>>>,
     /// The expression that casts `$1`, or `None` for a cast through the value's text.
     casts: RefCell<BTreeMap<CastKey, Option<Scalar>>>,
 }
@@ -157,7 +157,7 @@ pub(in crate::routine) struct TypeCache {
 /// Casts a value as an assignment does: by SQL's assignment cast, or else through its text. Rows are cast field by
 /// field.
 #[inline]
-pub(super) fn cast(frame: &Frame<'_>, typed: Typed, to: u32, type_mod: i32) -> Result<Value> {
+pub(super) fn cast(frame: &Frame<'_>, typed: TypedValue, to: u32, type_mod: i32) -> Result<Value> {
     if typed.oid == to && (type_mod < 0 || type_mod == typed.type_mod) {
         return Ok(typed.value);
     }
@@ -175,28 +175,28 @@ pub(super) fn cast(frame: &Frame<'_>, typed: Typed, to: u32, type_mod: i32) -> R
 
 /// Reads a string constant as a value of the type that it is assigned to, like the analyser. The constraints of a
 /// domain are not checked.
-pub(super) fn read_literal(frame: &Frame<'_>, text: &str, (to, type_mod): (u32, i32)) -> Result<Typed> {
+pub(super) fn read_literal(frame: &Frame<'_>, text: &str, (to, type_mod): (u32, i32)) -> Result<TypedValue> {
     let runtime = frame.runtime();
     runtime.activate();
     let (base, type_mod) = types::base_typmod(to, type_mod);
     let value = runtime.input(base, text, if base == oid::INTERVAL { type_mod } else { -1 });
     let value = value.map_err(|error| pg15::worded(error).at(0))?;
-    Ok(Typed { value: cast(frame, Typed::new(value, base), base, type_mod)?, oid: base, type_mod })
+    Ok(TypedValue { value: cast(frame, TypedValue::new(value, base), base, type_mod)?, oid: base, type_mod })
 }
 
-fn convert(frame: &Frame<'_>, typed: Typed, to: u32, type_mod: i32) -> Result<Value> {
+fn convert(frame: &Frame<'_>, typed: TypedValue, to: u32, type_mod: i32) -> Result<Value> {
     let runtime = frame.runtime();
     runtime.activate();
     let (from, base) = (if typed.oid == oid::UNKNOWN { oid::TEXT } else { typed.oid }, types::base(to));
     let value = match typed.value {
         Value::Null if base == to => return Ok(Value::Null),
         Value::Record(row) if to == oid::RECORD => {
-            let shape = Shape::of_row(frame, from, &row)?;
-            return Ok(Shape::new(oid::RECORD, shape.fields.clone()).row(row.values));
+            let shape = RowShape::of_row(frame, from, &row)?;
+            return Ok(RowShape::new(oid::RECORD, shape.fields.clone()).row(row.values));
         }
         Value::Record(row) if types::is_complex(base) && types::base(from) != base => {
-            let row = Shape::of_type(frame, base)?.cast_row(frame, Typed::fields(*row))?;
-            return cast(frame, Typed::new(row, base), to, type_mod);
+            let row = RowShape::of_type(frame, base)?.cast_row(frame, TypedValue::fields(*row))?;
+            return cast(frame, TypedValue::new(row, base), to, type_mod);
         }
         value => value,
     };
@@ -214,7 +214,7 @@ fn convert(frame: &Frame<'_>, typed: Typed, to: u32, type_mod: i32) -> Result<Va
         }
     };
     nested_domains::check_results(std::iter::once((base, &value)), &*runtime)?;
-    cast(frame, Typed::new(value, base), to, type_mod)
+    cast(frame, TypedValue::new(value, base), to, type_mod)
 }
 
 fn cast_expression(frame: &Frame<'_>, key: CastKey) -> Option<Scalar> {

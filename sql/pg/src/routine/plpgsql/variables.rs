@@ -10,9 +10,9 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Array, ArrayDim, Value, oid};
 
 use super::{
-    Call,
+    FunctionCall,
     query::{BoundQuery, in_sql, names_object},
-    types::{Shape, Typed, cast, read_literal},
+    types::{RowShape, TypedValue, cast, read_literal},
 };
 use crate::{
     eval::{RowEnvironment, Scalar, overwrite},
@@ -24,7 +24,7 @@ const NO_ROW: &str = "cannot assign non-composite value to a record variable";
 
 /// A row of a query.
 pub(super) struct Row {
-    pub shape: Rc<Shape>,
+    pub shape: Rc<RowShape>,
     pub values: Vec<Value>,
 }
 
@@ -46,7 +46,7 @@ fn append(array: &mut Array<Value>, element: Value) -> Option<Value> {
     None
 }
 
-impl Call<'_, '_> {
+impl FunctionCall<'_, '_> {
     /// Returns the type and the type modifier of a variable's current value.
     pub(super) fn type_of(&self, id: VariableId) -> (u32, i32) {
         let declared = self.function.program.variables[id].data_type;
@@ -57,13 +57,13 @@ impl Call<'_, '_> {
         }
     }
 
-    pub(super) fn value_of(&self, id: VariableId) -> Typed {
+    pub(super) fn value_of(&self, id: VariableId) -> TypedValue {
         let (oid, type_mod) = self.type_of(id);
-        Typed { value: self.values[id].clone(), oid, type_mod }
+        TypedValue { value: self.values[id].clone(), oid, type_mod }
     }
 
     /// Returns the shape of a variable that has fields. Fails with 55000 for a record that has no value yet.
-    pub(super) fn shape_of(&self, id: VariableId) -> Result<&Rc<Shape>> {
+    pub(super) fn shape_of(&self, id: VariableId) -> Result<&Rc<RowShape>> {
         self.shapes[id].as_ref().ok_or_else(|| {
             let message = format!("record \"{}\" is not assigned yet", self.function.program.variables[id].name);
             Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
@@ -71,9 +71,9 @@ impl Call<'_, '_> {
         })
     }
 
-    /// Returns the shape of a variable and the position of a field in it. Fails like [`Call::shape_of`], and with 42703
-    /// for an unknown field.
-    pub(super) fn field(&self, id: VariableId, name: &str) -> Result<(&Rc<Shape>, usize)> {
+    /// Returns the shape of a variable and the position of a field in it. Fails like [`FunctionCall::shape_of`], and
+    /// with 42703 for an unknown field.
+    pub(super) fn field(&self, id: VariableId, name: &str) -> Result<(&Rc<RowShape>, usize)> {
         let (variable, shape) = (&self.function.program.variables[id].name, self.shape_of(id)?);
         match shape.fields.iter().position(|field| field.name == name) {
             Some(at) => Ok((shape, at)),
@@ -85,7 +85,7 @@ impl Call<'_, '_> {
 
     /// Assigns a whole variable.
     #[inline]
-    pub(super) fn store(&mut self, id: VariableId, typed: Typed) -> Result<()> {
+    pub(super) fn store(&mut self, id: VariableId, typed: TypedValue) -> Result<()> {
         let variable = &self.function.program.variables[id];
         let declared = variable.data_type;
         if declared.class != TypeClass::Scalar || variable.is_not_null {
@@ -97,35 +97,35 @@ impl Call<'_, '_> {
 
     /// Assigns a whole variable that has a shape, or is declared NOT NULL.
     #[inline(never)]
-    fn store_checked(&mut self, id: VariableId, typed: Typed) -> Result<()> {
+    fn store_checked(&mut self, id: VariableId, typed: TypedValue) -> Result<()> {
         let (frame, function) = (self.frame, self.function);
         let variable = &function.program.variables[id];
         let declared = variable.data_type;
         let (value, shape) = match (declared.class, typed.value) {
             (TypeClass::Scalar, value) => {
-                (cast(frame, Typed { value, ..typed }, declared.oid, declared.modifier)?, None)
+                (cast(frame, TypedValue { value, ..typed }, declared.oid, declared.modifier)?, None)
             }
             (TypeClass::Composite, Value::Record(row)) if declared.oid == oid::RECORD => {
-                let shape = Shape::of_variable(frame, declared)?;
-                (shape.cast_row(frame, Typed::fields(*row))?, Some(shape))
+                let shape = RowShape::of_variable(frame, declared)?;
+                (shape.cast_row(frame, TypedValue::fields(*row))?, Some(shape))
             }
             (TypeClass::Composite, value) if declared.oid != oid::RECORD || value.is_null() => {
-                let shape = Shape::of_variable(frame, declared)?;
-                (cast(frame, Typed { value, ..typed }, declared.oid, -1)?, Some(shape))
+                let shape = RowShape::of_variable(frame, declared)?;
+                (cast(frame, TypedValue { value, ..typed }, declared.oid, -1)?, Some(shape))
             }
             (TypeClass::Any, value) => {
                 let known = self.shapes[id].clone().filter(|shape| shape.oid == typed.oid);
-                (value, known.or_else(|| Some(Shape::new(typed.oid, Vec::new()))))
+                (value, known.or_else(|| Some(RowShape::new(typed.oid, Vec::new()))))
             }
             (TypeClass::Record, Value::Null) => (Value::Null, None),
             (TypeClass::Record, Value::Record(row)) => {
-                let shape = Shape::of_row(frame, typed.oid, &row)?;
+                let shape = RowShape::of_row(frame, typed.oid, &row)?;
                 (shape.row(row.values), Some(shape))
             }
             (TypeClass::Record, value)
                 if let Some(shape) = self.shapes[id].clone().filter(|it| it.oid != oid::RECORD) =>
             {
-                (cast(frame, Typed { value, ..typed }, shape.oid, -1)?, Some(shape))
+                (cast(frame, TypedValue { value, ..typed }, shape.oid, -1)?, Some(shape))
             }
             (TypeClass::Record | TypeClass::Composite, _) => return Err(mismatch(NO_ROW)),
         };
@@ -140,12 +140,12 @@ impl Call<'_, '_> {
     /// Assigns a variable or a part of it. A field or an element is changed in place, unless a domain must check the
     /// whole value first. After an error the variable is unchanged.
     #[inline]
-    pub(super) fn store_target(&mut self, target: &Target, new: Typed) -> Result<()> {
+    pub(super) fn store_target(&mut self, target: &Target, new: TypedValue) -> Result<()> {
         if target.path.is_empty() { self.store(target.variable, new) } else { self.store_part(target, new) }
     }
 
     #[inline(never)]
-    fn store_part(&mut self, target: &Target, new: Typed) -> Result<()> {
+    fn store_part(&mut self, target: &Target, new: TypedValue) -> Result<()> {
         let (id, (of, type_mod)) = (target.variable, self.type_of(target.variable));
         let (is_domain, element) = self.function.type_structure(of);
         match &target.path[..] {
@@ -210,7 +210,7 @@ impl Call<'_, '_> {
         if declared.class == TypeClass::Composite && expression.mode != SqlMode::Assignment {
             // Only an assignment statement casts other values to a row, and a declaration does not.
             return match self.value_of_expression(expression)? {
-                row @ Typed { value: Value::Null | Value::Record(_), .. } => self.store(id, row),
+                row @ TypedValue { value: Value::Null | Value::Record(_), .. } => self.store(id, row),
                 _ => Err(mismatch(NO_ROW)),
             };
         }
@@ -246,7 +246,7 @@ impl Call<'_, '_> {
     /// Returns the value of an assignment's string constant. As in PostgreSQL it is read only once, so `'now'` stays
     /// the time of the first assignment.
     #[inline(never)]
-    fn value_of_literal(&self, target: &Target, sql: &Sql, bound: &BoundQuery) -> Result<Typed> {
+    fn value_of_literal(&self, target: &Target, sql: &Sql, bound: &BoundQuery) -> Result<TypedValue> {
         let declared = self.function.program.variables[target.variable].data_type;
         let of = match &target.path[..] {
             [] if declared.class == TypeClass::Scalar => Some((declared.oid, declared.modifier)),
@@ -276,8 +276,8 @@ impl Call<'_, '_> {
     }
 
     /// Returns `old` with the part at `path` replaced by `new`. `shape` has the fields of `old`, if they are known.
-    fn replaced(&self, old: Typed, shape: Option<Rc<Shape>>, path: &[Step], new: Typed) -> Result<Value> {
-        let Typed { value, oid: of, type_mod } = old;
+    fn replaced(&self, old: TypedValue, shape: Option<Rc<RowShape>>, path: &[Step], new: TypedValue) -> Result<Value> {
+        let TypedValue { value, oid: of, type_mod } = old;
         let Some((step, rest)) = path.split_first() else { return cast(self.frame, new, of, type_mod) };
         let (base, base_mod) = types::base_typmod(of, type_mod);
         let value = match step {
@@ -285,7 +285,7 @@ impl Call<'_, '_> {
                 let refuse = |reason: &str| format!("cannot assign to field \"{name}\" because {reason}");
                 let shape = match shape {
                     Some(shape) => shape,
-                    None if types::is_complex(base) => Shape::of_type(self.frame, base)?,
+                    None if types::is_complex(base) => RowShape::of_type(self.frame, base)?,
                     None => return Err(mismatch(refuse(&format!("type {} is not composite", types::name(of))))),
                 };
                 let Some(at) = shape.fields.iter().position(|field| field.name == *name) else {
@@ -295,7 +295,7 @@ impl Call<'_, '_> {
                 let mut values = if let Value::Record(row) = value { row.values } else { Vec::new() };
                 values.resize(shape.fields.len(), Value::Null);
                 let value = std::mem::replace(&mut values[at], Value::Null);
-                let field = Typed { value, oid: shape.fields[at].oid, type_mod: shape.fields[at].type_mod };
+                let field = TypedValue { value, oid: shape.fields[at].oid, type_mod: shape.fields[at].type_mod };
                 values[at] = self.replaced(field, None, rest, new)?;
                 shape.row(values)
             }
@@ -306,13 +306,19 @@ impl Call<'_, '_> {
                 self.replaced_in_json(value, subscripts, new)?
             }
             Step::Subscripts(subscripts) => {
-                self.replaced_in_array(Typed { value, oid: base, type_mod: base_mod }, subscripts, rest, new)?
+                self.replaced_in_array(TypedValue { value, oid: base, type_mod: base_mod }, subscripts, rest, new)?
             }
         };
-        cast(self.frame, Typed { value, oid: base, type_mod: base_mod }, of, type_mod)
+        cast(self.frame, TypedValue { value, oid: base, type_mod: base_mod }, of, type_mod)
     }
 
-    fn replaced_in_array(&self, old: Typed, subscripts: &[Subscript], rest: &[Step], new: Typed) -> Result<Value> {
+    fn replaced_in_array(
+        &self,
+        old: TypedValue,
+        subscripts: &[Subscript],
+        rest: &[Step],
+        new: TypedValue,
+    ) -> Result<Value> {
         let element = types::row(old.oid).map_or(0, |row| row.elem);
         if element == 0 {
             let name = types::name(old.oid);
@@ -340,13 +346,13 @@ impl Call<'_, '_> {
             expression.eval(&mut RowEnvironment::new(&[], &[], &self.frame.runtime()))
         };
         let value = if rest.is_empty() { Value::Null } else { evaluate(access.clone(), part)? };
-        let value = self.replaced(Typed { value, oid: part, type_mod: old.type_mod }, None, rest, new)?;
+        let value = self.replaced(TypedValue { value, oid: part, type_mod: old.type_mod }, None, rest, new)?;
         access.assign = Some(constant(value, part));
         evaluate(access, old.oid)
     }
 
     /// Assigns an element of a `jsonb` value (manual, 8.14.5). A NULL value counts as an empty array or object.
-    fn replaced_in_json(&self, old: Value, subscripts: &[Subscript], new: Typed) -> Result<Value> {
+    fn replaced_in_json(&self, old: Value, subscripts: &[Subscript], new: TypedValue) -> Result<Value> {
         let (mut keys, mut empty) = (Vec::new(), None);
         for subscript in subscripts {
             let Subscript { upper: Some(key), is_slice: false, .. } = subscript else {
@@ -365,7 +371,7 @@ impl Call<'_, '_> {
     pub(super) fn store_row(
         &mut self,
         destination: &Destination,
-        shape: &Rc<Shape>,
+        shape: &Rc<RowShape>,
         values: impl IntoIterator<Item = Value>,
     ) -> Result<()> {
         let id = match destination {
@@ -377,11 +383,11 @@ impl Call<'_, '_> {
         };
         let declared = self.function.program.variables[id].data_type;
         if declared.class == TypeClass::Composite {
-            let own = Shape::of_variable(self.frame, declared)?;
+            let own = RowShape::of_variable(self.frame, declared)?;
             self.check_width(shape.fields.len(), own.fields.len())?;
             let row = own.cast_row(self.frame, shape.typed(values))?;
             if own.oid != declared.oid {
-                return self.store(id, Typed::new(row, own.oid));
+                return self.store(id, TypedValue::new(row, own.oid));
             }
             (self.values[id], self.shapes[id]) = (row, Some(own));
             return Ok(());
@@ -415,27 +421,32 @@ impl Call<'_, '_> {
         Ok(())
     }
 
-    fn store_list(&mut self, targets: &[Target], mut values: impl Iterator<Item = Typed>) -> Result<()> {
-        targets.iter().try_for_each(|target| self.store_target(target, values.next().unwrap_or(Typed::NULL)))
+    fn store_list(&mut self, targets: &[Target], mut values: impl Iterator<Item = TypedValue>) -> Result<()> {
+        targets.iter().try_for_each(|target| self.store_target(target, values.next().unwrap_or(TypedValue::NULL)))
     }
 
     /// Assigns the loop variables of FOREACH.
-    pub(super) fn store_array_element(&mut self, destination: &Destination, element: Typed) -> Result<()> {
+    pub(super) fn store_array_element(&mut self, destination: &Destination, element: TypedValue) -> Result<()> {
         match (destination, element) {
             (Destination::Row(id), element) => self.store(*id, element),
             (Destination::List(targets), element) if targets.len() == 1 => self.store_target(&targets[0], element),
-            (Destination::List(targets), Typed { value: Value::Null, .. }) => {
+            (Destination::List(targets), TypedValue { value: Value::Null, .. }) => {
                 self.store_list(targets, std::iter::empty())
             }
-            (Destination::List(targets), Typed { value: Value::Record(row), .. }) => {
-                self.store_list(targets, Typed::fields(*row))
+            (Destination::List(targets), TypedValue { value: Value::Record(row), .. }) => {
+                self.store_list(targets, TypedValue::fields(*row))
             }
             _ => Err(mismatch("cannot assign non-composite value to a row variable")),
         }
     }
 
     /// Splits the array of FOREACH into elements, or into slices of `slice` dimensions (manual, 43.6.7).
-    pub(super) fn split_array(&self, typed: Typed, slice: usize, destination: &Destination) -> Result<Vec<Typed>> {
+    pub(super) fn split_array(
+        &self,
+        typed: TypedValue,
+        slice: usize,
+        destination: &Destination,
+    ) -> Result<Vec<TypedValue>> {
         let (of, type_mod) = types::base_typmod(typed.oid, typed.type_mod);
         let array = match typed.value {
             Value::Array(array) => *array,
@@ -464,7 +475,7 @@ impl Call<'_, '_> {
                 Ok(array
                     .values
                     .into_iter()
-                    .map(|it| Typed { value: it.unwrap_or(Value::Null), oid, type_mod })
+                    .map(|it| TypedValue { value: it.unwrap_or(Value::Null), oid, type_mod })
                     .collect())
             }
             (0, _) => Err(mismatch("FOREACH loop variable must not be of an array type")),
@@ -474,7 +485,7 @@ impl Call<'_, '_> {
                 let length = dims.iter().map(|dimension| dimension.len as usize).product::<usize>();
                 let part = |values: &[Option<Value>]| Array { dims: dims.to_vec(), values: values.to_vec() };
                 let parts = array.values.chunks(length.max(1)).map(|values| Value::Array(Box::new(part(values))));
-                Ok(parts.map(|value| Typed { value, oid: of, type_mod }).collect())
+                Ok(parts.map(|value| TypedValue { value, oid: of, type_mod }).collect())
             }
         }
     }
