@@ -33,6 +33,7 @@ SELECT to_date('2020', 'YYYY OF'), to_date('2020 TZ +01', 'YYYY "TZ" TZH');
 SELECT to_regclass('t'), to_regclass('none.t'), to_regclass('1259'), to_regrole('10'), to_regproc('sum'), to_regoper('-');
 SELECT to_regclass('a b');
 SELECT to_regprocedure('abs');
+SELECT to_regprocedure('abs(unknown_type)');
 SELECT 'none.t'::regclass;
 SELECT json_build_object('a', 1, NULL, 2);
 SELECT j[0], j[0::int2], j[n::text], j['a'::varchar] FROM (VALUES ('[5]'::jsonb, 0::int8)) v (j, n);

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::LazyLock};
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::{Call, Kernel};
-use rupg_types::{NumericSign, Value};
+use rupg_types::{NumericSign, Value, oid};
 
 use crate::parse::input_values;
 
@@ -111,13 +111,16 @@ fn committed_labels<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Res
     input_values::check(call.ret, &labels).map(|()| labels)
 }
 
-/// `to_regclass` and its kin return NULL for a missing object, but fail for a malformed name. They take no oids.
+/// `to_regclass` and its kin return NULL for a missing object, but fail for a malformed name or an unknown
+/// argument type. They take no oids.
 fn find_object(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Text(name)] = arguments else { return Ok(Value::Null) };
     // With a blank after it, the input function reads a number or `-` as a name.
     let is_oid = name == "-" || name.bytes().all(|byte| byte.is_ascii_digit());
     let name = format!("{name}{}", if is_oid { " " } else { "" });
+    let has_argument_types = matches!(call.ret, oid::REGPROCEDURE | oid::REGOPERATOR);
     match rupg_func::input_soft(call.ret, &name, -1, call.session)? {
+        Err(error) if has_argument_types && error.state() == SqlState::UNDEFINED_OBJECT => Err(error),
         Err(error) if !matches!(error.state().as_str(), "42602" | "22P02" | "42P02" | "54023") => Ok(Value::Null),
         found => found,
     }

@@ -126,8 +126,6 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (2614, Implementation::Called(super::xpath::exists)),
     (3049, Implementation::Called(super::xpath::exists)),
     (3050, Implementation::Called(super::xpath::exists)),
-    // `pg_notification_queue_usage`: notifications are stored like rows, in no queue that could fill up.
-    (3296, Implementation::Called(|_, _| Ok(Value::Float8(0.0)))),
     (3715, Implementation::TextTokens),
     (3716, Implementation::TextTokens),
     (super::float_moments::COMBINE, Implementation::Called(super::float_moments::combine)),
