@@ -20,7 +20,7 @@ CREATE INDEX ON t (c citext_pattern_ops);
 CREATE INDEX ON t (c none_ops);
 CREATE INDEX ON t (h text_ops);
 CREATE INDEX ON t USING gin (n);
-CREATE INDEX ON t USING gist (c);
+CREATE INDEX ON t USING spgist (h);
 CREATE INDEX ON t USING gist (ip);
 CREATE INDEX ON t USING brin ((j -> 'a'));
 CREATE INDEX ON t ((x -> 'a'));

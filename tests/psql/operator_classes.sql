@@ -85,11 +85,12 @@ SELECT amopstrategy, amopopr::regoperator FROM pg_amop JOIN pg_opfamily f ON f.o
 CREATE ROLE class_keeper;
 ALTER OPERATOR FAMILY loose USING btree OWNER TO class_keeper;
 SELECT opfowner::regrole FROM pg_opfamily WHERE opfname = 'loose';
+GRANT CREATE ON SCHEMA public TO class_keeper;
 SET ROLE class_keeper;
 CREATE OPERATOR FAMILY mine USING hash;
 ALTER OPERATOR FAMILY loose USING btree ADD OPERATOR 2 <= (int, int2);
 ALTER OPERATOR CLASS usual_ops USING btree RENAME TO taken;
-DROP OPERATOR FAMILY simple USING hash;
+ALTER OPERATOR FAMILY loose USING btree RENAME TO kept;
 RESET ROLE;
 DROP ROLE class_keeper;
 DROP OWNED BY class_keeper;

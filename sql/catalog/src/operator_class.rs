@@ -32,7 +32,7 @@ impl KeyClass<'_> {
 impl CatalogSnapshot {
     /// Returns the class of a new index key of the type `of`: the one that it names, or else the default one.
     ///
-    /// Fails with 42704 if there is none, with 42804 if it is for another type, and with 0A000 if a user has defined it.
+    /// Fails with 42704 if there is none, with 42804 if it is for another type, and with 0A000 if it is a user's.
     pub fn class_of_key(&self, method: &str, of: u32, named: Option<&RelationName>) -> SqlResult<KeyClass<'_>> {
         let Some(named) = named else {
             self.check_no_user_default(method, of)?;

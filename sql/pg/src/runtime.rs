@@ -255,15 +255,20 @@ impl<'a> Runtime<'a> {
         }
     }
 
-    /// Corrects the text of a `regoperator`, in which the rupg library does not name user-defined types.
+    /// Corrects the text of a `regoperator`. The rupg library names neither user-defined types nor the operators that
+    /// come with the types of extensions.
     fn with_operand_types(&self, operator: u32, text: String) -> Result<String> {
-        let found =
-            rupg_pgcatalog::builtin::operator_by_oid(operator).filter(|_| crate::oids::object_of(operator).is_some());
-        let own = self.names().and_then(|names| names.catalog().operator(operator)).map(|row| [row.left, row.right]);
-        let (Some(types), Some((name, _))) = (own.or(found.map(|row| [row.left, row.right])), text.rsplit_once('('))
-        else {
-            return Ok(text);
-        };
+        let Some(names) = self.names().filter(|_| crate::oids::object_of(operator).is_some()) else { return Ok(text) };
+        let catalog = names.catalog();
+        let created = catalog.operator(operator).zip(text.rsplit_once('('));
+        let found = created.map(|(row, (name, _))| (name.to_owned(), [row.left, row.right])).or_else(|| {
+            let own = crate::extensions::base_type::members::operators(catalog).into_iter().find(|own| own.oid == operator)?;
+            let schema = catalog.schema(own.namespace).map_or("public", |schema| &schema.name);
+            let is_visible = self.facts.schemas.iter().any(|searched| searched == schema);
+            let qualifier = if is_visible { String::new() } else { format!("{}.", crate::parse::parsed::quoted(schema)) };
+            Some((qualifier + rupg_pgcatalog::builtin::operator_by_oid(own.like)?.name, own.operands))
+        });
+        let Some((name, types)) = found else { return Ok(text) };
         let shown = |of: u32| {
             if of == 0 { Ok("NONE".to_owned()) } else { self.output(rupg_types::oid::REGTYPE, &Value::Oid(of)) }
         };

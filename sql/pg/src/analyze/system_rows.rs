@@ -61,6 +61,7 @@ fn correct(column: &str, oid: u32, value: &mut Value) -> bool {
             let mut classes = rupg_pgcatalog::builtin::opclasses().iter();
             *is_default = classes.find(|class| class.oid == oid).map_or(*is_default, is_builtin_default);
         }
+        ("aggtransspace", Value::Int4(bytes)) => *bytes = (*bytes).max(0),
         ("opfname", _) => return !LATER_FAMILIES.contains(&oid),
         ("aggfnoid", _) => return !is_later,
         ("amproc", Value::Oid(function)) if is_later => {

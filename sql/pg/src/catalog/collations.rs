@@ -146,8 +146,8 @@ impl AnalyzerCatalog {
         collate::with_names(text, |name| Ok(new.pinned_collation(self.find_collation(name, schemas)?.oid)))
     }
 
-    /// Turns the markers in a deparsed text into COLLATE clauses, for a reader with the search path `schemas`. Unless the
-    /// text is to be stored, it also gets its user-defined casts back.
+    /// Turns the markers in a deparsed text into COLLATE clauses, for a reader with the search path `schemas`. Unless
+    /// the text is to be stored, it also gets its user-defined casts back.
     pub(crate) fn with_collate_clauses(&self, text: &str, parentheses: Parentheses, schemas: &[String]) -> String {
         let with_casts = (!self.collations.shows_ids).then(|| crate::parse::cast_marks::unmarked(text, parentheses));
         let text = with_casts.as_deref().unwrap_or(text);

@@ -21,9 +21,9 @@ pub const SATISFIES_NAME: &str = "satisfies_hash_partition";
 /// The `pg_proc.oid` of `satisfies_hash_partition`.
 pub(crate) const SATISFIES: u32 = 5028;
 /// The made-up oid of the version of `satisfies_hash_partition` that statements call, which reads the catalog.
-pub(crate) const CHECKED: u32 = 9941;
+pub(crate) const CHECKED: u32 = 9961;
 /// The made-up oid of that version for a call with VARIADIC.
-pub(crate) const CHECKED_VARIADIC: u32 = 9942;
+pub(crate) const CHECKED_VARIADIC: u32 = 9962;
 /// The number of the support function of a hash operator class that takes a seed.
 const EXTENDED_HASH: i16 = 2;
 /// The number of arguments of `satisfies_hash_partition` before the key.

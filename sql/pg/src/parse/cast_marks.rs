@@ -17,9 +17,9 @@ use super::{collate::Parentheses, json_subscripts, tokens::Tokens};
 const OPERAND: &str = "pg_cast_operand";
 const RESULT: &str = "pg_cast_result";
 /// The made-up `pg_proc.oid` of the mark around the operand.
-pub(crate) const OPERAND_OID: u32 = 9943;
+pub(crate) const OPERAND_OID: u32 = 9963;
 /// The made-up `pg_proc.oid` of the mark around the result.
-pub(crate) const RESULT_OID: u32 = 9944;
+pub(crate) const RESULT_OID: u32 = 9964;
 
 /// Returns the `pg_proc` rows of the marks.
 pub(crate) fn rows(offset: u32, lang: u32) -> [ProcRow; 2] {
@@ -35,7 +35,7 @@ pub(crate) fn marked((before, after): (String, String), target: &str, is_implici
     (format!(" pg_catalog.{RESULT}({before}pg_catalog.{OPERAND}("), format!("){after}, NULL::{target}, {is_implicit})"))
 }
 
-/// Turns the marked calls of a text into casts. `parentheses` is [`Parentheses::None`] for a text that was not deparsed.
+/// Turns the marked calls of a text into casts. `parentheses` is [`Parentheses::None`] unless the text was deparsed.
 pub(crate) fn unmarked(text: &str, parentheses: Parentheses) -> String {
     let mut text = text.to_owned();
     while let Some((range, cast)) = text.contains(RESULT).then(|| last_cast(&text, parentheses)).flatten() {

@@ -189,8 +189,6 @@ pub async fn run(
     let before = Arc::clone(&pending.catalog);
     let closure = DropClosure::of(&before, &request.named)?;
     let notices = request.skipped.into_iter().chain(closure.report(request.cascade)?).collect();
-    let is_part =
-        |address: Address| address.column != 0 || address.class == PG_CONSTRAINT || address.is_family_member();
     let whole =
         BTreeSet::from_iter(closure.addresses().filter(|own| !is_part(*own)).filter_map(|own| object_of(own.oid)));
     let (mut steps, mut narrowed) = (Vec::new(), BTreeSet::new());
@@ -246,6 +244,11 @@ pub async fn run(
         Box::pin(super::stored_type::follow_table(place, pending, &before, table)).await?;
     }
     Ok(notices)
+}
+
+/// Returns whether the address is that of a column, a constraint or a member of an operator family.
+fn is_part(address: Address) -> bool {
+    address.column != 0 || address.class == PG_CONSTRAINT || address.is_family_member()
 }
 
 fn is_needed_by_tables(object: &Object) -> bool {
