@@ -12,6 +12,7 @@ use pg::tree::{LockStrength, WaitPolicy};
 use planner::plan::{LockRows, LockedTable};
 use proto::KeyRange;
 use table::{
+    codec::key::prefix_end,
     dead_rows::is_dead,
     write::locking::{RowVersion, concurrent_change, known_version, lock_error},
 };
@@ -180,7 +181,7 @@ async fn has_changed_since(txn: &Txn, key: &Bytes) -> SqlResult<bool> {
     if txn.has_spilled() || txn.own(key).is_some() {
         return Ok(txn.own_change(key).is_some_and(|change| change != OwnChange::None));
     }
-    let (now, range) = (txn.at_fresh_snapshot(), KeyRange::new(key.clone(), [key, &[0][..]].concat()));
+    let (now, range) = (txn.at_fresh_snapshot(), KeyRange::new(key.clone(), prefix_end(key)));
     let mut changes = now.changed_since(txn, range).await?;
     while let Some(page) = changes.next_page().await? {
         if !page.rows.is_empty() {

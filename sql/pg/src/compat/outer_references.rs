@@ -7,7 +7,9 @@ use rupg_common::{Error, Result, SqlState};
 pub(crate) fn check_lateral_target(statement: &Query) -> Result<()> {
     statement.ctes.iter().try_for_each(|cte| check_lateral_target(&cte.query))?;
     let is_joined = |kind: WriteKind| matches!(kind, WriteKind::Update | WriteKind::Delete);
-    let Some(write) = statement.write.as_ref().filter(|write| is_joined(write.kind)) else { return Ok(()) };
+    if !statement.write.as_ref().is_some_and(|write| is_joined(write.kind)) {
+        return Ok(());
+    }
     // To compute generated columns and checks, the analyser wraps the query in one over a subquery.
     let query = match &statement.relations[..] {
         [Relation { oid: 0, subquery: Some(inner), .. }] => &**inner,
@@ -20,7 +22,7 @@ pub(crate) fn check_lateral_target(statement: &Query) -> Result<()> {
         let mut exprs = item.subquery.as_ref().filter(|_| item.lateral).map_or_else(Vec::new, |own| own.all_exprs(1));
         exprs.extend(item.function.iter().flat_map(|function| &function.calls).map(|(call, _)| (call, 0)));
         if let Some(location) = exprs.into_iter().find_map(|(expr, depth)| expr.find(depth, &mut reads_target)) {
-            let name = write.alias.as_deref().unwrap_or(&write.name);
+            let name = &query.relations[0].name;
             let message = format!("invalid reference to FROM-clause entry for table \"{name}\"");
             let hint = format!(
                 "There is an entry for table \"{name}\", but it cannot be referenced from this part of the query."

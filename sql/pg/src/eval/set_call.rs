@@ -8,13 +8,14 @@ use std::{sync::Arc, vec};
 use rupg_analyze::{Column, Expr, ExprKind};
 use rupg_common::Result;
 use rupg_func::{Call, SetKernel};
-use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use super::{Environment, LazyProgram, Scalar, function::Function};
 use crate::{
     compat::column_definitions::{self, Field},
+    extensions,
     functions::{overrides, sizes},
+    oids,
     runtime::ValueStream,
 };
 
@@ -56,7 +57,7 @@ impl SetCall {
         let is_scalar = matches!(columns, [only] if only.ty == expr.ty);
         let returns_any_row = match &expr.kind {
             _ if is_scalar || expr.ty != oid::RECORD => false,
-            ExprKind::Func(call) => builtin::proc_by_oid(call.oid).is_some_and(|row| row.lang == crate::oids::SQL),
+            ExprKind::Func(call) => oids::object_of(call.oid).is_some() && !extensions::is_native(call.oid),
             _ => true,
         };
         let field = |own: &Column| Field { name: String::new(), oid: rupg_func::base_type(own.ty), type_mod: -1 };
