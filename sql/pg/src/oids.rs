@@ -85,6 +85,19 @@ pub fn table_of(oid: u32) -> Option<u32> {
     (id < MAX_TABLES).then_some(id)
 }
 
+/// The first oid for temporary schemas. Those of their TOAST schemas follow, and end where the oids of column defaults
+/// begin.
+const FIRST_TEMPORARY: u32 = 3_200_000_000;
+/// The number of oids for temporary schemas.
+const TEMPORARY_ROOM: u32 = 50_000_000;
+
+/// Returns the oid of a session's schema for temporary relations, or with `is_toast` of that for their TOAST tables.
+pub fn temporary_schema(name: &str, is_toast: bool) -> u32 {
+    // The schema name ends with the session's process id.
+    let pid = name.rsplit('_').next().and_then(|pid| pid.parse::<u32>().ok());
+    FIRST_TEMPORARY + pid.unwrap_or(0) % TEMPORARY_ROOM + u32::from(is_toast) * TEMPORARY_ROOM
+}
+
 /// The start of the oids for views, types, functions and other non-table objects. Each object id gets a range of
 /// [`OBJECT_OIDS`] oids.
 const FIRST_OBJECT: u32 = 1_600_000_000;

@@ -17,7 +17,7 @@ use crate::{
         privileges::Authorship,
         row_security,
     },
-    compat::{column_definitions, function_alias, group_keys, merge_target, pg15, row_domains, wait_policy},
+    compat::{any_array, column_definitions, function_alias, group_keys, merge_target, pg15, row_domains, wait_policy},
     extensions::base_type,
     functions::{collations, overrides},
     oids::VIEWS,
@@ -237,6 +237,7 @@ impl Statement {
             match analysed.as_ref().err().and_then(json_subscripts::refused) {
                 Some(place) if json_subscripts::spell_out(node.to_mut(), place) => {}
                 _ if analysed.as_ref().is_err_and(|error| spell_out_row(node.to_mut(), error)) => {}
+                _ if analysed.as_ref().is_err_and(|error| any_array::cast_arguments(node.to_mut(), error)) => {}
                 _ if analysed.is_err() && crate::compat::anonymous_rows::select_fields(node.to_mut()) => {}
                 _ => {
                     let analyse =

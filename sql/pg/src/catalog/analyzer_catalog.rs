@@ -238,8 +238,21 @@ impl AnalyzerCatalog {
             _ if schema == "pg_catalog" => Ok(crate::oids::PG_CATALOG),
             _ if schema == "pg_toast" => Ok(rupg_catalog::PG_TOAST_NAMESPACE),
             Some(known) => Ok(known.oid),
-            None => self.catalog_mut().create_schema(schema, OWNER),
+            None => self.create_schema(schema),
         }
+    }
+
+    /// Creates a schema. A temporary one gets the oid that `pg_namespace` shows, so that `regnamespace` finds it.
+    fn create_schema(&mut self, schema: &str) -> Result<u32> {
+        let is_toast = schema.starts_with("pg_toast_temp_");
+        let (oid, others) = (crate::oids::temporary_schema(schema, is_toast), self.catalog.next_oid());
+        if !(is_toast || schema.starts_with("pg_temp_")) || self.catalog.schema(oid).is_some() {
+            return self.catalog_mut().create_schema(schema, OWNER);
+        }
+        self.catalog_mut().set_next_oid(oid);
+        let created = self.catalog_mut().create_schema(schema, OWNER);
+        self.catalog_mut().set_next_oid(others);
+        created
     }
 
     /// Adds a schema, such as a temporary one, unless it already exists.

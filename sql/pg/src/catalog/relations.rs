@@ -38,13 +38,9 @@ fn read(line: &'static str) -> Option<SystemRelation> {
     let (name, oid) = head.split_once(' ')?;
     let (is_view, oid) = oid.strip_prefix("view ").map_or((false, oid), |oid| (true, oid));
     let (schema, name) = name.split_once('.').unwrap_or((PG_CATALOG, name));
-    let has_lists = is_view || name == "pg_statistic";
     let column = |column: &'static str| {
         let (name, oid) = column.rsplit_once(' ')?;
-        // Declare the `anyarray` columns of `pg_statistic` and its views as `text[]`. The rupg library has no functions
-        // over `anyarray`, and `text[]` prints the same.
-        let oid = oid.parse().ok()?;
-        Some((name, if has_lists && oid == rupg_types::oid::ANYARRAY { rupg_types::oid::TEXT_ARRAY } else { oid }))
+        Some((name, oid.parse().ok()?))
     };
     let columns = columns.split(", ").map(column).collect::<Option<_>>()?;
     Some(SystemRelation { schema, name, oid: oid.parse().ok()?, is_view, columns })

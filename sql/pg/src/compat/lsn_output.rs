@@ -1,7 +1,7 @@
 //! Formats `pg_lsn` values as PostgreSQL 15 does. rupg, like later versions, pads the part after the slash with zeros.
 //!
 //! So each `pg_lsn` is converted to text before rupg can format it, even inside an array or a row. The same holds
-//! for the values in the system tables of statistics, which FlareDB keeps as texts.
+//! for the values in the system tables of statistics, which rupg cannot format.
 
 use std::borrow::Cow;
 
@@ -49,7 +49,7 @@ fn contains(type_oid: u32, value: &Value) -> bool {
     match value {
         Value::Int8(_) => type_oid != oid::INT8 && base_type(type_oid) == oid::PG_LSN,
         Value::Bytea(bytes) => is_statistics_text(type_oid, bytes),
-        Value::Array(_) if type_oid == oid::ANYARRAY => true,
+        Value::Record(_) if type_oid == oid::ANYARRAY => true,
         Value::Array(array) => {
             let of = element(base_type(type_oid));
             may_contain(of) && array.values.iter().flatten().any(|item| contains(of, item))
@@ -76,7 +76,11 @@ fn substitute(type_oid: u32, value: &mut Value) -> u32 {
             *value = Value::Text(String::from_utf8_lossy(bytes).into_owned());
             return oid::TEXT;
         }
-        Value::Array(_) if of == oid::ANYARRAY => return oid::TEXT_ARRAY,
+        Value::Record(row) if of == oid::ANYARRAY => {
+            let of = row.types.first().copied().unwrap_or(oid::TEXT_ARRAY);
+            *value = row.values.pop().unwrap_or(Value::Null);
+            return substitute(of, value);
+        }
         Value::Array(array) => {
             array.values.iter_mut().flatten().for_each(|item| _ = substitute(element(of), item));
             if base_type(element(of)) == oid::PG_LSN {

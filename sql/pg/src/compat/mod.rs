@@ -5,6 +5,7 @@
 //! text, through [`source`]. The other workarounds change the analysed tree, or the values of a call.
 
 pub(crate) mod anonymous_rows;
+pub(crate) mod any_array;
 pub(crate) mod call_types;
 pub(crate) mod collated_literals;
 pub(crate) mod column_definitions;

@@ -10,7 +10,7 @@ use crate::{
         types,
         types::{below_domains, use_learned_for},
     },
-    compat::{nested_domains, pg15},
+    compat::{any_array, nested_domains, pg15},
     extensions::base_type::{catalog, forms},
     runtime::Runtime,
 };
@@ -135,6 +135,11 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &SessionSnapshot) -
     if let Some(value) = forms::receive(oid, type_mod, bytes) {
         return value;
     }
+    if oid == oid::ANYARRAY
+        && let Some(of) = array_type_in(bytes)
+    {
+        return receive(of, -1, bytes, facts).map(|array| any_array::wrap(of, array));
+    }
     let is_row = |oid: u32| builtin::type_by_oid(below_domains(oid, -1).0).is_some_and(|row| row.kind == b'c');
     let element = builtin::type_by_oid(oid).filter(|row| row.category == b'A').map(|row| row.elem);
     match element {
@@ -180,6 +185,12 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &SessionSnapshot) -
     }
 }
 
+/// Returns the type of an array in binary form, whose third number is the oid of its elements' type.
+fn array_type_in(bytes: &[u8]) -> Option<u32> {
+    let element = u32::from_be_bytes(*bytes.get(8..)?.first_chunk()?);
+    builtin::type_by_oid(element).map(|row| row.array).filter(|array| *array != 0)
+}
+
 /// Decodes a `timetz` whose zone is between 16 hours and a week from UTC. `AT TIME ZONE` can produce such values.
 fn far_zone(bytes: &[u8]) -> Option<Value> {
     const HOUR_S: u32 = 3600;
@@ -216,6 +227,7 @@ fn receive_row(bytes: &mut Recv<'_>, facts: &SessionSnapshot) -> Result<Value> {
 
 /// Returns the binary form of a non-NULL value, using its type's send function.
 pub fn send(oid: u32, value: &Value) -> Result<Vec<u8>> {
+    let (oid, value) = any_array::unwrapped(oid, value);
     use_learned_for(oid);
     let mut out = Vec::new();
     rupg_func::send(oid, &*forms::sendable(oid, value)?, &mut out)?;
@@ -231,6 +243,7 @@ impl AnalyzerCatalog {
     /// Returns the binary form of a value whose type needs this catalog, such as a row that contains table rows.
     pub fn send(&self, oid: u32, value: &Value) -> Result<Vec<u8>> {
         crate::catalog::thread_types::include(self.types());
+        let (oid, value) = any_array::unwrapped(oid, value);
         let mut out = Vec::new();
         rupg_func::send(oid, &*forms::sendable(oid, value)?, &mut out)?;
         Ok(out)

@@ -39,6 +39,11 @@ pub(super) fn flags_of(name: &str) -> impl Iterator<Item = &'static str> + use<>
     FLAGS.get(name.to_lowercase().as_str()).into_iter().flatten().copied()
 }
 
+/// Returns whether a setting is either on or off.
+pub(super) fn is_boolean(name: &str) -> bool {
+    DESCRIBED.get(&name.to_lowercase()).is_some_and(|known| known.vartype == "bool")
+}
+
 /// Returns a setting's `pg_settings.short_desc`.
 pub(super) fn short_description(name: &str) -> Option<&'static str> {
     DESCRIBED.get(&name.to_lowercase()).map(|known| known.rest[5].1)

@@ -5,6 +5,8 @@ use std::time::Duration;
 use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::{DateFormat, DateOrder, DateStyle, IntervalStyle};
 
+use super::setting_descriptions::is_boolean;
+
 /// The settings of PL/pgSQL, without their prefix.
 const PLPGSQL_SETTINGS: [&str; 5] =
     ["check_asserts", "extra_errors", "extra_warnings", "print_strict_params", "variable_conflict"];
@@ -66,8 +68,12 @@ pub(super) fn unchangeable(name: &str) -> SqlError {
     SqlError::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, format!("parameter \"{name}\" cannot be changed{when}"))
 }
 
+/// Returns the error 22023 for a value that the setting does not take.
 pub(super) fn invalid(name: &str, value: &str) -> SqlError {
-    let message = format!("invalid value for parameter \"{name}\": \"{value}\"");
+    let message = match is_boolean(name) {
+        true => format!("parameter \"{name}\" requires a Boolean value"),
+        false => format!("invalid value for parameter \"{name}\": \"{value}\""),
+    };
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 

@@ -859,7 +859,8 @@ impl Settings {
                     (_, other) => other,
                 };
                 if !words.contains(&word) && (words, word) != (MESSAGES, INFO) {
-                    return Err(invalid().with_hint(format!("Available values: {}.", words.join(", "))));
+                    let hint = format!("Available values: {}.", words.join(", "));
+                    return Err(if row.kind == BOOL { invalid() } else { invalid().with_hint(hint) });
                 }
                 word.to_owned()
             }

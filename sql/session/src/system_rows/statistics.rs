@@ -81,10 +81,9 @@ impl ShownDistribution {
         value: &dyn Fn(u32) -> Value,
     ) -> SqlResult<Self> {
         let facts = SessionSnapshot::default();
-        let texts = |numbers: &[u32]| {
-            let texts = numbers.iter().map(|number| pg::io::output(of.0, &value(*number), &facts));
-            let texts = texts.collect::<pg::Result<Vec<_>>>();
-            texts.map(|texts| list(texts.into_iter().flatten().map(Value::Text)))
+        let listed = |numbers: &[u32]| {
+            let values = numbers.iter().map(|number| value(*number)).collect();
+            pg::statistics::value_list(of.0, values, |value| pg::io::output(of.0, value, &facts))
         };
         // As in PostgreSQL, if over 10% of the values are distinct, show that fraction negated instead of a count.
         let share = distribution.distinct / rows;
@@ -92,9 +91,9 @@ impl ShownDistribution {
         let (null_share, width) = (distribution.null_share as f32, distribution.width as i32);
         Ok(ShownDistribution {
             figures: [Value::Float4(null_share), Value::Int4(width), Value::Float4(distinct as f32)],
-            common: texts(&distribution.common)?,
+            common: listed(&distribution.common)?,
             frequencies: list(distribution.frequencies.iter().copied().map(Value::Float4)),
-            bounds: texts(&distribution.bounds)?,
+            bounds: listed(&distribution.bounds)?,
             correlation: distribution.correlation,
             of,
         })

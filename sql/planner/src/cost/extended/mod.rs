@@ -85,6 +85,14 @@ impl ExtendedEstimate {
         })
     }
 
+    /// Returns whether a key is an expression, or belongs to an object with dependencies or common combinations. For any
+    /// other key, the table's sample gives better estimates.
+    fn has_selectivity_data(&self, key: usize) -> bool {
+        let mut data = self.members.iter().filter(|own| own.keys.contains(&key)).map(|own| &own.statistics.data);
+        pg::eval::as_column(&self.keys[key]).is_none()
+            || data.any(|own| !own.dependencies.is_empty() || !own.common.is_empty())
+    }
+
     /// Returns the fraction of rows that satisfy all conditions. `by_sample` estimates those that test no key.
     pub(super) fn selectivity(
         &self,
@@ -95,8 +103,8 @@ impl ExtendedEstimate {
         let (mut clauses, mut others) = (Vec::new(), Vec::new());
         for condition in conditions.iter().copied() {
             match Clause::of(condition, &self.keys, reads_row) {
-                clause if clause.keys().is_empty() => others.push(condition),
-                clause => clauses.push(clause),
+                clause if clause.keys().into_iter().any(|key| self.has_selectivity_data(key)) => clauses.push(clause),
+                _ => others.push(condition),
             }
         }
         // The objects know nothing about how one key is related to other columns, but the table's sample does.
