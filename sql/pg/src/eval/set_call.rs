@@ -8,13 +8,14 @@ use std::{sync::Arc, vec};
 use rupg_analyze::{Column, Expr, ExprKind};
 use rupg_common::Result;
 use rupg_func::{Call, SetKernel};
-use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use super::{Environment, LazyProgram, Scalar, function::Function};
 use crate::{
     compat::column_definitions::{self, Field},
+    extensions,
     functions::{overrides, sizes},
+    oids,
     runtime::ValueStream,
 };
 
@@ -56,7 +57,7 @@ impl SetCall {
         let is_scalar = matches!(columns, [only] if only.ty == expr.ty);
         let returns_any_row = match &expr.kind {
             _ if is_scalar || expr.ty != oid::RECORD => false,
-            ExprKind::Func(call) => builtin::proc_by_oid(call.oid).is_some_and(|row| row.lang == crate::oids::SQL),
+            ExprKind::Func(call) => oids::object_of(call.oid).is_some() && !extensions::is_native(call.oid),
             _ => true,
         };
         let field = |own: &Column| Field { name: String::new(), oid: rupg_func::base_type(own.ty), type_mod: -1 };
@@ -93,8 +94,9 @@ impl SetCall {
                 }
             }
         };
+        let is_running = matches!(&source, Source::Stream { stream: Some(stream), .. } if !stream.is_complete());
         Ok(SetRows {
-            must_be_stored: self.is_in_from && matches!(source, Source::Stream { .. }),
+            must_be_stored: self.is_in_from && is_running,
             source,
             width: self.width,
             checked_columns: self.checked_columns.clone(),
@@ -104,7 +106,7 @@ impl SetCall {
 
 /// An iterator over the rows that a set-returning call has yet to return.
 pub struct SetRows {
-    /// The rows come from a user-defined function in FROM. The caller must read and store all of them before using any.
+    /// The rows come from a running function in FROM. The caller must read and store all of them before using any.
     pub must_be_stored: bool,
     source: Source,
     width: Option<usize>,
