@@ -113,6 +113,11 @@ pub fn worded(error: Error) -> Error {
         let message = format!("JOIN/USING types {left} and {right} cannot be matched");
         return Error::new(SqlState::DATATYPE_MISMATCH, message);
     }
+    with_call_hint(error)
+}
+
+/// Adds PostgreSQL 15's hint to the error for a call of an unknown function, procedure or operator.
+fn with_call_hint(error: Error) -> Error {
     // PostgreSQL 15 adds a hint to "function does not exist" only for a call, not for a name in CREATE or DROP. Only
     // the error for a call has a source position.
     let is_call = error.state() == SqlState::UNDEFINED_FUNCTION && error.position().is_some();
