@@ -64,11 +64,8 @@ impl RowWriter<'_> {
     /// Returns a row's entries in an index. A delete-only index has none for a row whose keys cannot be computed: such
     /// a row may be the reason why its build failed, and must stay changeable.
     fn entries(&self, index: &IndexCodec, row: &[Datum], key: &[u8]) -> SqlResult<Vec<Entry>> {
-        /// The classes of SQLSTATE that say nothing about the row: rollback, lack of resources, cancel.
-        const TRANSIENT: [&str; 3] = ["40", "53", "57"];
-        let is_of_row = |error: &SqlError| !TRANSIENT.iter().any(|class| error.sqlstate.0.starts_with(class));
         match index.entries(row, key, self.evaluator) {
-            Err(error) if index.descriptor.only_pruned && is_of_row(&error) => Ok(Vec::new()),
+            Err(error) if index.descriptor.only_pruned && pg::host::is_about_row(error.sqlstate.0) => Ok(Vec::new()),
             entries => entries,
         }
     }
