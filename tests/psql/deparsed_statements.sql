@@ -17,7 +17,7 @@ CREATE RULE b AS ON INSERT TO u DO INSTEAD INSERT INTO t SELECT a + new.a FROM t
 CREATE RULE c AS ON DELETE TO u DO ALSO VALUES (old.*, 'old');
 SELECT pg_get_ruledef(oid, pretty) FROM pg_rewrite, unnest('{f,t}'::bool[]) pretty WHERE ev_class = 'u'::regclass ORDER BY rulename, pretty;
 CREATE TABLE w (a int, b text, list int[]);
-CREATE FUNCTION f(a int, text) RETURNS int BEGIN ATOMIC
+CREATE FUNCTION f(a int, label text) RETURNS int BEGIN ATOMIC
   SELECT t.a FROM ONLY t WHERE t.a OPERATOR(other.===) f.a FOR UPDATE;
   SELECT a + 1, 'two
 lines';
@@ -35,3 +35,5 @@ CREATE PROCEDURE p(n int) BEGIN ATOMIC INSERT INTO w VALUES (n), (2); END;
 CREATE FUNCTION g(n int) RETURNS bool RETURN n OPERATOR(other.===) (SELECT max(a) FROM ONLY t WHERE a < n);
 SELECT pg_get_functiondef(f) FROM unnest('{f,p,g}'::regproc[]) f;
 SELECT pg_get_function_sqlbody('p'::regproc);
+CREATE FUNCTION h() RETURNS int SET local_preload_libraries TO 'A/b', 'c' RETURN 1;
+SELECT pg_get_functiondef('h'::regproc);

@@ -77,3 +77,14 @@ INSERT INTO visit VALUES ('2024-01-02 01:00+00');
 INSERT INTO visit VALUES ('2024-01-01 01:00+00');
 RESET search_path;
 INSERT INTO visit VALUES ('2024-05-01 01:00+00');
+-- ON CONFLICT takes the partial indexes whose predicates its condition implies, and no invalid primary key.
+CREATE TABLE account (name text, state int, closed bool);
+CREATE UNIQUE INDEX ON account (name) WHERE state > 0 AND NOT closed;
+INSERT INTO account AS a VALUES ('x', 1, false), ('x', 2, false) ON CONFLICT (name) WHERE state IN (1, 2) AND closed = false DO NOTHING;
+INSERT INTO account VALUES ('x', 1, false) ON CONFLICT (name) WHERE state >= 0 AND NOT closed DO NOTHING;
+CREATE TABLE keyed (a int NOT NULL) PARTITION BY LIST (a);
+CREATE TABLE keyed_1 PARTITION OF keyed DEFAULT;
+ALTER TABLE ONLY keyed ADD PRIMARY KEY (a);
+INSERT INTO keyed VALUES (1) ON CONFLICT (a) DO NOTHING;
+CREATE TEMP TABLE scratch (a int);
+SELECT nspname = pg_my_temp_schema()::regnamespace::text AS shown, nspname::text::regnamespace = oid AS found FROM pg_namespace WHERE oid = pg_my_temp_schema();

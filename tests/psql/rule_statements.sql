@@ -64,3 +64,8 @@ INSERT INTO calls VALUES (1);
 RESET ROLE;
 DROP OWNED BY rule_statements_owner;
 DROP ROLE rule_statements_owner;
+-- EXECUTE returns the rows of a rule's SELECT.
+CREATE TABLE echoed (a int);
+CREATE RULE echo AS ON INSERT TO echoed DO ALSO SELECT new.a + 1 AS next;
+PREPARE echo(int) AS INSERT INTO echoed VALUES ($1);
+EXECUTE echo(4);

@@ -20,7 +20,7 @@ use crate::{
     analyzer_cache::{CachedAnalyzerCatalog, Sources},
     cluster,
     cluster::View,
-    descriptor::{ExpressionIndex, IndexDescriptor, TEMPORARY},
+    descriptor::{ExpressionIndex, IndexDescriptor, PRIMARY_INDEX, TEMPORARY},
     directory::words,
     error::SqlResult,
     name::{INFORMATION_SCHEMA, PG_CATALOG, quoted},
@@ -799,7 +799,7 @@ fn link(names: &mut AnalyzerCatalog, table: &TableDescriptor, parents: &[&Table]
 /// Returns the table's unique indexes. `visible` has the positions of the columns that the analyser knows.
 fn unique_keys(table: &TableDescriptor, visible: &[usize]) -> Vec<UniqueKey> {
     let of = |at: &[usize]| at.iter().map(|at| visible.iter().position(|known| known == at)).collect::<Option<_>>();
-    let key = table.primary_key.as_ref().and_then(|name| {
+    let key = table.primary_key.as_ref().filter(|_| table.is_valid_index(PRIMARY_INDEX)).and_then(|name| {
         let columns = of(&table.key)?;
         Some(UniqueKey {
             oid: oids::primary_index(table),

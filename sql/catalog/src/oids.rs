@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use pg::ObjectKind;
+pub use pg::oids::temporary;
 
 use crate::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
@@ -178,22 +179,9 @@ pub fn schema_of(snapshot: &CatalogSnapshot, name: &str) -> u32 {
     namespace(name).ok().or_else(made).unwrap_or_else(|| temporary(name))
 }
 
-/// The first oid for temporary schemas. Those of their TOAST schemas follow, and end where the oids of column defaults
-/// begin.
-const FIRST_TEMPORARY: u32 = 3_200_000_000;
-/// The number of oids for temporary schemas.
-const TEMPORARY_ROOM: u32 = 50_000_000;
-
-/// The oid of a session's schema for temporary relations.
-pub fn temporary(schema: &str) -> u32 {
-    // The schema name ends with the session's process id.
-    let pid = schema.rsplit('_').next().and_then(|pid| pid.parse::<u32>().ok());
-    FIRST_TEMPORARY + pid.unwrap_or(0) % TEMPORARY_ROOM
-}
-
 /// The oid of the schema for the TOAST tables of a temporary schema's tables.
 pub fn temporary_toast(schema: &str) -> u32 {
-    temporary(schema) + TEMPORARY_ROOM
+    temporary(schema) + pg::oids::TEMPORARY_ROOM
 }
 
 /// Returns the temporary schemas that contain objects, plus the session's own.

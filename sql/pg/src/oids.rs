@@ -143,3 +143,16 @@ pub(crate) fn system_place(oid: u32) -> Option<u32> {
 pub fn is_system(oid: u32) -> bool {
     oid >= FIRST_SYSTEM
 }
+
+/// The first oid for temporary schemas. Those of their TOAST schemas follow, and end where the oids of column defaults
+/// begin.
+const FIRST_TEMPORARY: u32 = 3_200_000_000;
+/// The number of oids for temporary schemas.
+pub const TEMPORARY_ROOM: u32 = 50_000_000;
+
+/// Returns the oid of the temporary schema with this name.
+pub fn temporary(schema: &str) -> u32 {
+    // The schema name ends with the session's process id.
+    let pid = schema.rsplit('_').next().and_then(|pid| pid.parse::<u32>().ok());
+    FIRST_TEMPORARY + pid.unwrap_or(0) % TEMPORARY_ROOM
+}

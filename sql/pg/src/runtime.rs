@@ -385,7 +385,7 @@ impl rupg_func::Session for Runtime<'_> {
         }
     }
     fn setting_list(&self, name: &str, text: &str) -> Option<Vec<String>> {
-        (name == SEARCH_PATH).then(|| settings::schemas_of(text))
+        settings::NAME_LISTS.contains(&name).then(|| settings::schemas_of(text))
     }
     fn set_setting(&self, _: &str, _: Option<&str>, _: bool) -> Result<String> {
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "set_config in this place is not supported yet"))

@@ -24,13 +24,13 @@ pub mod join;
 mod logical;
 mod modify;
 pub mod plan;
-pub mod predicate;
 mod rewrite;
 mod source;
 mod state;
 mod upper;
 
 use catalog::error::SqlResult;
+use pg::eval::predicate;
 pub use state::PlanRequest;
 
 /// Plans a query or a write. Fails with 22012 or similar if constant folding fails, 0A000 for an unsupported construct,

@@ -29,8 +29,6 @@ pub struct Index<'a> {
     pub nulls_distinct: bool,
     /// `pg_index.indimmediate`: false if the index belongs to a deferrable constraint.
     pub immediate: bool,
-    /// False while the index is being built.
-    pub valid: bool,
     /// The keys, then the columns of INCLUDE.
     pub columns: Vec<Column>,
     /// The descriptor of an expression, partial or non-btree index.
@@ -129,19 +127,8 @@ pub fn of(table: &TableDescriptor) -> impl Iterator<Item = Index<'_>> {
 }
 
 fn primary(oid: u32, name: &str, columns: Vec<Column>) -> Index<'_> {
-    let (primary, unique, nulls_distinct, immediate, valid) = (true, true, true, true, true);
-    Index {
-        oid,
-        name,
-        method: oids::BTREE,
-        primary,
-        unique,
-        nulls_distinct,
-        immediate,
-        valid,
-        columns,
-        on_expressions: None,
-    }
+    let (primary, unique, nulls_distinct, immediate) = (true, true, true, true);
+    Index { oid, name, method: oids::BTREE, primary, unique, nulls_distinct, immediate, columns, on_expressions: None }
 }
 
 fn column(table: &TableDescriptor, at: usize, key: Option<KeyClauses>) -> Column {
@@ -163,7 +150,6 @@ fn plain<'a>(table: &TableDescriptor, index: &'a IndexDescriptor) -> Index<'a> {
         unique: index.unique,
         nulls_distinct: index.nulls_distinct,
         immediate: !index.is_deferrable(),
-        valid: index.public,
         ..primary(oids::of(index.id), &index.name, columns)
     }
 }
@@ -189,7 +175,6 @@ fn on_expressions<'a>(table: &TableDescriptor, index: &'a ExpressionIndex) -> In
         primary: false,
         unique: index.unique,
         nulls_distinct: index.nulls_distinct,
-        valid: index.public,
         on_expressions: Some(index),
         immediate: index.exclusion.as_ref().is_none_or(|own| own.deferral == pg::ddl::Deferral::Never),
         ..primary(oids::of(index.id), &index.name, columns)

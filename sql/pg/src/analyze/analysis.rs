@@ -228,6 +228,7 @@ impl Statement {
         if declared.contains(&oid::VOID) {
             drop_void_arguments(node.to_mut(), declared);
         }
+        let mut may_imply = true;
         loop {
             let analysed = Self::analysed(parsed, &names, facts, declared, &Authorship::User, |runtime| {
                 let mut query = rupg_analyze::analyze(&node, runtime, &parameters)?;
@@ -238,6 +239,9 @@ impl Statement {
                 Some(place) if json_subscripts::spell_out(node.to_mut(), place) => {}
                 _ if analysed.as_ref().is_err_and(|error| spell_out_row(node.to_mut(), error)) => {}
                 _ if analysed.is_err() && crate::compat::anonymous_rows::select_fields(node.to_mut()) => {}
+                _ if analysed.as_ref().is_err_and(|error| error.state() == SqlState::INVALID_COLUMN_REFERENCE)
+                    && std::mem::take(&mut may_imply)
+                    && names.add_implied_predicates(node.to_mut(), &Runtime::naming(facts, &names), &parameters) => {}
                 _ => {
                     let analyse =
                         |node: &Node| rupg_analyze::analyze(node, &Runtime::naming(facts, &names), &parameters);

@@ -1,15 +1,42 @@
-//! The collations in the keys of ON CONFLICT, which choose among the unique indexes on the same columns (manual,
-//! INSERT). The rupg library can match only "default", "C" and "POSIX". Other collations are removed before analysis,
-//! and compared with those of the inferred indexes afterwards.
+//! The choice of the unique indexes for ON CONFLICT (manual, INSERT), where the rupg library's is too narrow:
+//!
+//! - It matches only the collations "default", "C" and "POSIX". Others are removed before analysis, and compared with
+//!   those of the inferred indexes afterwards.
+//! - It takes a partial index only if the clause repeats its predicate. Predicates that the clause implies are added.
 
-use rupg_analyze::{Query, node};
+use rupg_analyze::{Expr, ExprKind, Params, Query, node};
 use rupg_common::{Error, Result, SqlState};
+use rupg_sql::nodes::{BoolExpr, BoolExprType, Node, RangeVar, SelectStmt};
 
 use crate::{
     AnalyzerCatalog,
+    eval::implication::implies,
     functions::collations,
-    parse::{collate::KeyCollation, walk::try_visit_mut},
+    parse::{
+        collate::KeyCollation,
+        parsed::parse,
+        walk::{each_node, try_visit_mut},
+    },
+    runtime::Runtime,
 };
+
+/// Analyses a condition on the rows of `table`. Returns `None` if it is invalid.
+fn condition_on(table: &RangeVar, condition: &Node, runtime: &Runtime<'_>, parameters: &Params) -> Option<Expr> {
+    let from = vec![Some(Node::RangeVar(Box::new(table.clone())))];
+    let select = SelectStmt { fromClause: from, whereClause: Some(condition.clone()), ..SelectStmt::default() };
+    rupg_analyze::analyze(&Node::SelectStmt(Box::new(select)), runtime, parameters).ok()?.filter
+}
+
+fn reads_row(expr: &Expr) -> bool {
+    expr.find(0, &mut |part, _| matches!(part.kind, ExprKind::Var(_)).then_some(())).is_some()
+}
+
+fn conjuncts(condition: Node) -> Vec<Option<Node>> {
+    match condition {
+        Node::BoolExpr(all) if all.boolop == BoolExprType::AND_EXPR => all.args,
+        other => vec![Some(other)],
+    }
+}
 
 impl AnalyzerCatalog {
     /// Gives the keys of the unique index with this oid their true collations. `clauses` are those of its definition.
@@ -33,6 +60,49 @@ impl AnalyzerCatalog {
             }
         }
         Ok(())
+    }
+
+    /// Returns the predicates of the partial unique indexes of the table with this oid.
+    fn unique_predicates(&self, table: u32) -> Vec<Node> {
+        let predicate = |(index, statement): (&u32, &String)| {
+            self.catalog().relation(*index)?.index.as_ref().filter(|info| info.table == table)?;
+            match parse(statement).ok()?.pop()?.node {
+                Node::IndexStmt(create) => create.whereClause,
+                _ => None,
+            }
+        };
+        self.index_statements.iter().filter_map(predicate).collect()
+    }
+
+    /// Extends the WHERE of each ON CONFLICT target in `statement` with the index predicates that it implies. Returns
+    /// whether there was any.
+    pub(super) fn add_implied_predicates(
+        &self,
+        statement: &mut Node,
+        runtime: &Runtime<'_>,
+        parameters: &Params,
+    ) -> bool {
+        let mut is_changed = false;
+        each_node(statement, &mut |part| {
+            let Node::InsertStmt(insert) = part else { return };
+            let insert = &mut **insert;
+            let target = insert.onConflictClause.as_deref_mut().and_then(|clause| clause.infer.as_deref_mut());
+            let (Some(table), Some(target)) = (insert.relation.as_deref(), target) else { return };
+            let Some(written) = target.whereClause.clone() else { return };
+            let Some(fact) = condition_on(table, &written, runtime, parameters) else { return };
+            let oid = super::binding::relation_oid(runtime, table);
+            let mut implied = oid.map_or_else(Vec::new, |oid| self.unique_predicates(oid));
+            implied.retain(|predicate| {
+                let claim = condition_on(table, predicate, runtime, parameters);
+                claim.is_some_and(|claim| implies(&[&fact], &claim, &reads_row))
+            });
+            if !implied.is_empty() {
+                let args = std::iter::once(written).chain(implied).flat_map(conjuncts).collect();
+                let all = BoolExpr { boolop: BoolExprType::AND_EXPR, args, location: -1 };
+                (target.whereClause, is_changed) = (Some(Node::BoolExpr(Box::new(all))), true);
+            }
+        });
+        is_changed
     }
 
     /// Keeps only those arbiter indexes of a statement that have the collations of `clauses`, whose names are resolved

@@ -138,6 +138,7 @@ impl AnalyzerCatalog {
             let (bare, clauses) = collate::without_key_collations(definition).unzip();
             self.make(bare.as_deref().unwrap_or(definition))?;
             self.set_index_collations(unique.oid, &clauses.unwrap_or_default())?;
+            self.index_statements.insert(unique.oid, definition.to_owned());
         }
         for unique in uniques.iter().filter(|unique| unique.definition.is_none()) {
             // Leave a gap before the index's oid: the rupg library first creates a NOT NULL constraint for each primary

@@ -39,6 +39,8 @@ pub struct AnalyzerCatalog {
     before_tables: Option<Arc<AnalyzerCatalog>>,
     /// The collations of the database, of columns and of domains, and the user-defined ones.
     pub(crate) collations: super::collations::CollationCatalog,
+    /// The CREATE INDEX statements of the unique indexes with expressions or predicates, by the index's oid.
+    pub(crate) index_statements: BTreeMap<u32, String>,
 }
 
 /// A column of a new table.
@@ -238,6 +240,13 @@ impl AnalyzerCatalog {
             _ if schema == "pg_catalog" => Ok(crate::oids::PG_CATALOG),
             _ if schema == "pg_toast" => Ok(rupg_catalog::PG_TOAST_NAMESPACE),
             Some(known) => Ok(known.oid),
+            None if schema.starts_with("pg_temp_") => {
+                let (others, catalog) = (self.catalog.next_oid(), self.catalog_mut());
+                catalog.set_next_oid(crate::oids::temporary(schema));
+                let created = catalog.create_schema(schema, OWNER);
+                catalog.set_next_oid(others);
+                created
+            }
             None => self.catalog_mut().create_schema(schema, OWNER),
         }
     }

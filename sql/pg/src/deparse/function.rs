@@ -143,7 +143,7 @@ impl AnalyzerCatalog {
         }
         let text = with_names(&text, function);
         let (own, frame) = (Tokens::new(&text), Tokens::new(shown));
-        let gap = |at: usize| if own.all[at - 1].end < own.all[at].start { " " } else { "" };
+        let gap = |at: usize| if own.all[at - 1].end < own.all[at].start && own.word(at - 1) != "(" { " " } else { "" };
         let flat = String::from_iter((1..own.all.len()).flat_map(|at| [gap(at), own.word(at)]));
         let body = frame.span(frame.until(0, &["return"])..frame.all.len());
         Ok(Some(format!("{}RETURN{flat}{}", &shown[..body.start], &shown[body.end..])))

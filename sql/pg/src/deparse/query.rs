@@ -51,9 +51,9 @@ impl AnalyzerCatalog {
                 query.relations.push(single.clone());
             }
         }
-        let text = rupg_func::view_statement(&query, "v", columns, &runtime)?;
+        let text = only.write(rupg_func::view_statement(&query, "v", columns, &runtime)?);
         let text = names.with_collate_clauses(&text, Parentheses::All, &facts.schemas);
         let text = text.strip_prefix(HEAD).ok_or_else(|| Error::internal("a deparsed query has no text"))?;
-        names.with_aggregates(&markers::write(only.write(tidied(text))), &facts.schemas)
+        names.with_aggregates(&markers::write(tidied(text)), &facts.schemas)
     }
 }

@@ -435,7 +435,8 @@ impl Action<'_> {
         text.push_str(if is_matched { "\n   WHEN MATCHED" } else { "\n   WHEN NOT MATCHED" });
         let condition = if is_matched { 3 } else { 4 };
         if condition < then {
-            text.push_str(&format!("\n    AND {}", self.expression(condition..then)?));
+            text.push_str("\n    AND ");
+            append(text, &self.expression(condition..then)?);
         }
         text.push_str(&format!("\n    THEN {}", tokens.word(then + 1).to_uppercase()));
         match tokens.name(then + 1).as_str() {

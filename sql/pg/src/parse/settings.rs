@@ -9,7 +9,7 @@ use crate::parse::{
 };
 
 /// The settings whose values are lists of names, which SET quotes where necessary.
-const NAME_LISTS: [&str; 6] = [
+pub(crate) const NAME_LISTS: [&str; 6] = [
     "local_preload_libraries",
     "search_path",
     "session_preload_libraries",

@@ -12,7 +12,6 @@
 mod bounds;
 mod condition;
 mod hierarchy;
-mod implication;
 mod index;
 mod key_set;
 mod nearest;

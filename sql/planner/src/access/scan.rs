@@ -3,6 +3,7 @@
 use std::{rc::Rc, sync::Arc};
 
 use catalog::Table;
+use pg::eval::implication::implies;
 use pg::{
     Value,
     eval::{SortOrder, as_column},
@@ -17,7 +18,6 @@ use table::{
 use super::{
     AccessCatalog, Condition, Path, Request, TableRelation,
     bounds::{IndexClause, IndexMatch, contains},
-    implication::implies,
     index::{self, Index, IndexOrder, InvertedIndex},
     nearest,
 };

@@ -8,7 +8,7 @@ use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
     planted::Planted,
     table_locks::Mode,
-    types::{Datum, Format, FormatSettings, PgType},
+    types::{Datum, FormatSettings, PgType},
 };
 use futures::FutureExt;
 use pg::{access::AccessChange, ddl::Ddl, settings::SetStatement};
@@ -389,11 +389,11 @@ impl Session {
         Ok((prepared, params))
     }
 
-    /// Runs an SQL EXECUTE statement, for a portal with these result formats.
+    /// Runs an SQL EXECUTE, which is the statement of the portal `outer`.
     pub(super) async fn execute_prepared(
         &mut self,
         statement: &Statement,
-        (formats, is_paged): (Vec<Format>, bool),
+        outer: &mut Portal,
         single: bool,
     ) -> SqlResult<RunningStatement> {
         let (prepared, params) = self.executed(statement).await?;
@@ -401,9 +401,12 @@ impl Session {
         if !runs {
             return Err(SqlError::unsupported("EXECUTE of a statement that is no query or change"));
         }
-        let mut portal = Portal { formats, is_paged, ..Portal::new(prepared, params) };
+        let (formats, is_paged, rule_rows) = (outer.formats.clone(), outer.is_paged, outer.rule_rows.clone());
+        let mut portal = Portal { formats, is_paged, rule_rows, ..Portal::new(prepared, params) };
         // A position would be one in the prepared text, which the client does not have at hand.
-        self.start(&mut portal, single).await.map_err(SqlError::without_position)
+        let started = self.start(&mut portal, single).await.map_err(SqlError::without_position);
+        outer.rule_rows = portal.rule_rows;
+        started
     }
 
     /// Runs PREPARE: plans the inner statement and stores it under its name.

@@ -143,7 +143,9 @@ impl Session {
             inner.sql = create.insert_statement(&name.to_string())?;
         }
         let options = Options { analyze: create.with_data, ..explain.options };
+        let lifted = self.lift_privileges(&name)?;
         let queries = self.explain_inner(&inner, (&types, &params), options).await?;
+        self.set_protection(lifted)?;
         self.finish_result_table(&create, name, is_view).await.map(|()| queries)
     }
 

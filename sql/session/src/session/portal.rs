@@ -97,14 +97,24 @@ pub(super) struct Portal {
     /// Whether the query has begun to compute rows. If it fails after that, the simple protocol still sends
     /// RowDescription before the error.
     pub is_streaming: bool,
-    /// The columns of a SELECT among the actions of rules, whose rows the running statement returns.
-    pub rule_fields: Option<Arc<[Field]>>,
+    pub rule_rows: RuleRows,
     /// For a resumed portal, the number of rows that the current Execute has sent. `None` until the portal is resumed.
     pub resumed_rows: Option<u64>,
     /// When the statement started; recorded only while `pg_stat_statements` is collecting statistics.
     pub started: Option<kv::Instant>,
     /// The number of savepoints that existed when the portal started. ROLLBACK TO any of them closes the portal.
     pub savepoints: usize,
+}
+
+/// What becomes of the rows of a SELECT among the actions of rules.
+#[derive(Clone)]
+pub(super) enum RuleRows {
+    /// They are dropped, because the extended protocol has described the result before the rules were applied.
+    Discarded,
+    /// The client gets them, if there is such a SELECT.
+    Wanted,
+    /// The running statement returns them, with these columns.
+    Returned(Arc<[Field]>),
 }
 
 /// The WITH HOLD state of a cursor.
@@ -134,6 +144,7 @@ impl Portal {
     pub(super) fn new(prepared: Arc<PreparedStatement>, params: Vec<Datum>) -> Self {
         Portal {
             plan: Arc::clone(&prepared.plan),
+            rule_rows: if prepared.simple { RuleRows::Wanted } else { RuleRows::Discarded },
             prepared,
             params,
             formats: Vec::new(),
@@ -144,7 +155,6 @@ impl Portal {
             is_paged: false,
             starts_at_bind: false,
             is_streaming: false,
-            rule_fields: None,
             resumed_rows: None,
             started: None,
             savepoints: 0,
@@ -194,7 +204,10 @@ impl Portal {
 
     /// The result's columns with the formats the client asked for.
     pub(super) fn fields(&self) -> Option<Arc<[Field]>> {
-        let fields = self.plan.fields.as_ref().or(self.rule_fields.as_ref())?;
+        let fields = match &self.rule_rows {
+            RuleRows::Returned(fields) => fields,
+            RuleRows::Discarded | RuleRows::Wanted => self.plan.fields.as_ref()?,
+        };
         if self.formats.iter().all(|format| *format == Format::Text) {
             return Some(Arc::clone(fields));
         }

@@ -18,7 +18,7 @@ use super::{
     RowShape, Session,
     host::HostScope,
     output::RowBuffer,
-    portal::{Portal, RunningStatement, Source, Tag},
+    portal::{Portal, RuleRows, RunningStatement, Source, Tag},
     query::{QueryOptions, RunningQuery},
     scroll::{CursorRows, forward_only},
 };
@@ -107,12 +107,12 @@ impl Session {
         let mut rows =
             CursorRows::new(portal.cursor.map_or(Some(false), |cursor| cursor.scroll), &self.gateway.config().spill);
         let mut shown = statement.main.filter(|_| portal.plan.fields.is_some());
-        if portal.prepared.simple
+        if !matches!(portal.rule_rows, RuleRows::Discarded)
             && let Some((at, fields)) = statement.select_action()?
         {
             let types = fields.iter().map(|field| field.column_type).collect();
             result.shape = Arc::new(RowShape { types, settings: self.settings.format.clone() });
-            (shown, portal.rule_fields) = (Some(at), Some(fields));
+            (shown, portal.rule_rows) = (Some(at), RuleRows::Returned(fields));
         }
         let BoundPlan { mut parameters, mut plan } = bound;
         let (mut count, mut streamed) = (0, None);

@@ -160,7 +160,7 @@ impl Session {
                     None => Err(SqlError::internal("a utility statement without its parse tree")),
                 },
                 PlanKind::Command(statement) if matches!(*statement, sqlparser::ast::Statement::Execute { .. }) => {
-                    Box::pin(self.execute_prepared(&statement, (portal.formats.clone(), portal.is_paged), single)).await
+                    Box::pin(self.execute_prepared(&statement, portal, single)).await
                 }
                 PlanKind::Command(statement) => match portal.plan.as_of.clone() {
                     None => Box::pin(self.command(&statement, single)).await,

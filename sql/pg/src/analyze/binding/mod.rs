@@ -38,5 +38,6 @@ pub use object::{BoundObject, standard_body};
 pub use references::Fingerprint;
 pub use rewrite::RenameMode;
 pub(crate) use rewrite::full_name;
+pub(crate) use rewrite::relation_oid;
 pub(crate) use rule_actions::Product;
 pub(crate) use rules::BoundRules;

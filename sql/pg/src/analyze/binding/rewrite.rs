@@ -29,7 +29,7 @@ pub(crate) fn full_name(catalog: &Catalog, namespace: u32, name: &str) -> Option
 }
 
 /// Resolves a relation's name to its oid.
-pub(super) fn relation_oid(runtime: &Runtime<'_>, name: &RangeVar) -> Option<u32> {
+pub(crate) fn relation_oid(runtime: &Runtime<'_>, name: &RangeVar) -> Option<u32> {
     let parts = Vec::from_iter(name.schemaname.as_deref().into_iter().chain(name.relname.as_deref()));
     rupg_analyze::relation_by_names(runtime, &parts).ok()?
 }

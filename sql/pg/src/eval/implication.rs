@@ -2,17 +2,17 @@
 
 use std::cmp::Ordering;
 
-use pg::{
-    Value,
+use rupg_analyze::{BoolOp, Expr, ExprKind};
+use rupg_types::Value;
+
+use super::predicate::{Predicate, Test};
+use crate::{
     collation::without_key,
-    operators::{Strategy, compare, is_same},
-    tree::{BoolOp, Expr, ExprKind},
+    functions::operators::{Strategy, compare, is_same},
 };
 
-use crate::predicate::{Predicate, Test};
-
 /// Returns whether `facts` together provably imply `claim`. None of the expressions may be volatile.
-pub(super) fn implies(facts: &[&Expr], claim: &Expr, reads_row: &dyn Fn(&Expr) -> bool) -> bool {
+pub fn implies(facts: &[&Expr], claim: &Expr, reads_row: &dyn Fn(&Expr) -> bool) -> bool {
     match &claim.kind {
         ExprKind::Const(value) => *value == Value::Bool(true),
         ExprKind::Bool(BoolOp::And, parts) => parts.iter().all(|part| implies(facts, part, reads_row)),

@@ -1,10 +1,11 @@
 //! Recognises conditions that test one expression (the subject) against a value, such as `a < 5` or `a IN (1, 2)`.
 //! Index matching, partition pruning and selectivity estimation work on this form.
 
-use pg::{
-    Value, oid,
-    operators::{Operator, Strategy, element_type, is_row_type, is_same, order_class, without_relabeling},
-    tree::{BoolOp, BoolTest, Expr, ExprKind},
+use rupg_analyze::{BoolOp, BoolTest, Expr, ExprKind};
+use rupg_types::{Value, oid};
+
+use crate::functions::operators::{
+    Operator, Strategy, datetime_bound, element_type, is_row_type, is_same, order_class, without_relabeling,
 };
 
 static TRUE: Expr = Expr { kind: ExprKind::Const(Value::Bool(true)), ty: oid::BOOL, typmod: -1, location: None };
@@ -12,18 +13,20 @@ static FALSE: Expr = Expr { kind: ExprKind::Const(Value::Bool(false)), ty: oid::
 
 /// A condition that is true exactly when its subject passes a test.
 #[derive(Clone, Debug)]
-pub(crate) struct Predicate<'a> {
+pub struct Predicate<'a> {
     /// The tested expression, such as `a` in `a < 5`. It is the only part of the condition that reads the relation's
     /// row.
     pub subject: &'a Expr,
     /// The OID of the type family whose sort order the test uses, such as `int8` for all integer types; see
     /// [`order_class`].
     pub class: u32,
+    /// What the subject must satisfy.
     pub test: Test<'a>,
 }
 
+/// The test of a [`Predicate`].
 #[derive(Clone, Debug)]
-pub(crate) enum Test<'a> {
+pub enum Test<'a> {
     /// A comparison such as `subject < value`, where both types share one sort order.
     Compare(Strategy, &'a Expr),
     /// A comparison between types with different sort orders, such as a date with a timestamp.
@@ -32,6 +35,7 @@ pub(crate) enum Test<'a> {
     OneOf(Vec<&'a Expr>),
     /// The subject equals an element of this array: `subject = ANY (array)`.
     ElementOf(&'a Expr),
+    /// IS NULL, or IS NOT NULL if the flag is false.
     IsNull(bool),
     /// Any other built-in operator or a similarity operator of `pg_trgm`, by its name, with its right operand.
     Operator(&'static str, &'a Expr),
@@ -49,7 +53,8 @@ pub enum PatternKind {
 }
 
 impl PatternKind {
-    pub(crate) fn of_operator(name: &str) -> Option<Self> {
+    /// Returns the syntax of the patterns of the operator `name`; `None` if it matches no patterns.
+    pub fn of_operator(name: &str) -> Option<Self> {
         match name {
             "~~" => Some(PatternKind::Like),
             "~" => Some(PatternKind::Regex),
@@ -59,7 +64,7 @@ impl PatternKind {
     }
 
     /// Returns the fixed prefix that every text matching `pattern` starts with.
-    pub(crate) fn prefix(self, pattern: &str) -> String {
+    pub fn prefix(self, pattern: &str) -> String {
         match self {
             PatternKind::StartsWith => pattern.to_owned(),
             PatternKind::Like => {
@@ -127,7 +132,7 @@ impl<'a> Predicate<'a> {
                 };
                 new(subject, class, test)
             }
-            _ if let Some(([name, commuted], left, right)) = pg::eval::class_terms::extension_call(condition) => {
+            _ if let Some(([name, commuted], left, right)) = super::class_terms::extension_call(condition) => {
                 match reads_row(right) {
                     true if reads_row(left) => None,
                     true => new(right, order_class(right.ty), Test::Operator(commuted, left)),
@@ -174,12 +179,12 @@ impl<'a> Predicate<'a> {
 }
 
 /// Returns whether `expr` reads a parameter.
-pub(crate) fn has_parameter(expr: &Expr) -> bool {
+pub fn has_parameter(expr: &Expr) -> bool {
     expr.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::Param(_)).then_some(())).is_some()
 }
 
 /// Returns the flattened operands of an AND or OR. Any other expression is its own only operand.
-pub(crate) fn operands(operator: BoolOp, expr: &Expr) -> Vec<&Expr> {
+pub fn operands(operator: BoolOp, expr: &Expr) -> Vec<&Expr> {
     match &expr.kind {
         ExprKind::Bool(own, parts) if *own == operator => {
             parts.iter().flat_map(|part| operands(operator, part)).collect()
@@ -189,7 +194,7 @@ pub(crate) fn operands(operator: BoolOp, expr: &Expr) -> Vec<&Expr> {
 }
 
 /// Joins one or more `parts` with AND or OR, undoing [`operands`]. A single part is returned unchanged.
-pub(crate) fn combine(operator: BoolOp, parts: Vec<Expr>) -> Expr {
+pub fn combine(operator: BoolOp, parts: Vec<Expr>) -> Expr {
     match <[Expr; 1]>::try_from(parts) {
         Ok([only]) => only,
         Err(parts) => Expr::new(ExprKind::Bool(operator, parts), oid::BOOL),
@@ -198,10 +203,10 @@ pub(crate) fn combine(operator: BoolOp, parts: Vec<Expr>) -> Expr {
 
 /// Converts a comparison between different date/time types ([`Test::CompareAcross`]) to inclusive bounds of the
 /// subject's type `class`.
-pub(crate) fn datetime_bounds(strategy: Strategy, value: &Expr, class: u32) -> impl Iterator<Item = (Strategy, Expr)> {
+pub fn datetime_bounds(strategy: Strategy, value: &Expr, class: u32) -> impl Iterator<Item = (Strategy, Expr)> {
     let lower = strategy.is_lower_bound().then_some(Strategy::GreaterOrEqual);
     let sides = lower.into_iter().chain(strategy.is_upper_bound().then_some(Strategy::LessOrEqual));
-    sides.filter_map(move |side| Some((side, pg::operators::datetime_bound(value, class, side.is_lower_bound())?)))
+    sides.filter_map(move |side| Some((side, datetime_bound(value, class, side.is_lower_bound())?)))
 }
 
 #[cfg(test)]
