@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use pg::ObjectKind;
-pub use pg::oids::temporary;
 
 use crate::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
@@ -179,9 +178,14 @@ pub fn schema_of(snapshot: &CatalogSnapshot, name: &str) -> u32 {
     namespace(name).ok().or_else(made).unwrap_or_else(|| temporary(name))
 }
 
+/// The oid of a session's schema for temporary relations.
+pub fn temporary(schema: &str) -> u32 {
+    pg::oids::temporary_schema(schema, false)
+}
+
 /// The oid of the schema for the TOAST tables of a temporary schema's tables.
 pub fn temporary_toast(schema: &str) -> u32 {
-    temporary(schema) + pg::oids::TEMPORARY_ROOM
+    pg::oids::temporary_schema(schema, true)
 }
 
 /// Returns the temporary schemas that contain objects, plus the session's own.

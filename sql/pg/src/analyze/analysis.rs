@@ -17,7 +17,7 @@ use crate::{
         privileges::Authorship,
         row_security,
     },
-    compat::{column_definitions, function_alias, group_keys, merge_target, pg15, row_domains, wait_policy},
+    compat::{any_array, column_definitions, function_alias, group_keys, merge_target, pg15, row_domains, wait_policy},
     extensions::base_type,
     functions::{collations, overrides},
     oids::VIEWS,
@@ -228,6 +228,10 @@ impl Statement {
         if declared.contains(&oid::VOID) {
             drop_void_arguments(node.to_mut(), declared);
         }
+        let condition = match super::arbiter_condition::has_parameter(&node) {
+            true => super::arbiter_condition::extend(node.to_mut(), &Runtime::naming(facts, &names), &|_| true)?,
+            false => None,
+        };
         let mut may_imply = true;
         loop {
             let analysed = Self::analysed(parsed, &names, facts, declared, &Authorship::User, |runtime| {
@@ -238,14 +242,20 @@ impl Statement {
             match analysed.as_ref().err().and_then(json_subscripts::refused) {
                 Some(place) if json_subscripts::spell_out(node.to_mut(), place) => {}
                 _ if analysed.as_ref().is_err_and(|error| spell_out_row(node.to_mut(), error)) => {}
+                _ if analysed.as_ref().is_err_and(|error| any_array::cast_arguments(node.to_mut(), error)) => {}
                 _ if analysed.is_err() && crate::compat::anonymous_rows::select_fields(node.to_mut()) => {}
                 _ if analysed.as_ref().is_err_and(|error| error.state() == SqlState::INVALID_COLUMN_REFERENCE)
                     && std::mem::take(&mut may_imply)
-                    && names.add_implied_predicates(node.to_mut(), &Runtime::naming(facts, &names), &parameters) => {}
+                    && super::arbiter_condition::add_implied(node.to_mut(), &Runtime::naming(facts, &names), &parameters) => {}
                 _ => {
                     let analyse =
                         |node: &Node| rupg_analyze::analyze(node, &Runtime::naming(facts, &names), &parameters);
-                    return analysed.map_err(|error| first_error(&node, error, analyse));
+                    let mut statement = analysed.map_err(|error| first_error(&node, error, analyse))?;
+                    if let Some(condition) = &condition {
+                        let analysed = condition.analyse(statement.parameters(), &Runtime::naming(facts, &names))?;
+                        statement.arbiter_condition = Some(Arc::new(analysed));
+                    }
+                    return Ok(statement);
                 }
             }
         }
@@ -365,7 +375,7 @@ impl Statement {
         let collations = collations.into_iter().map(|own| (own.collation(), own.is_conflict())).collect();
         let names = system::put_in(&mut query, names)?;
         system::settle_table_oids(&mut query);
-        let statement = Statement { query, names, refusal, collations };
+        let statement = Statement { query, names, refusal, collations, arbiter_condition: None };
         statement.check()?;
         statement.check_xmax_uses()?;
         Ok(statement)
