@@ -276,11 +276,26 @@ fn check_generation(known: &ColumnDefinition, new: &ColumnDefinition, is_own: bo
 fn partitioned(pending: &mut PendingDdl, table: &Table, by: &str) -> SqlResult<Table> {
     inheritance::check_all_inherited(table)?;
     let mut new = foreign_key::next(table);
-    new.family.partitioned_by = Some(pending.bind(table, pg::binding::TextKind::PartitionKey, by)?);
-    new.family.partitioned_by = Some(checked_key(pending, &new)?);
+    let key = pending.bind(table, pg::binding::TextKind::PartitionKey, by)?;
+    new.family.partitioned_by = Some(key.clone());
+    new.family.partitioned_by = Some(checked_key(pending, &new).map_err(|error| {
+        match error.sqlstate == SqlState::UNDEFINED_OBJECT && has_own_row(&pending.catalog, table, &key) {
+            true => SqlError::unsupported("a partition key with the row type of its own table"),
+            false => error,
+        }
+    })?);
     let new = Arc::new(new);
     pending.put(Arc::clone(&new));
     Ok(new)
+}
+
+/// Returns whether a partition key reads the whole row of its table, or names that table's row type.
+fn has_own_row(catalog: &CatalogSnapshot, table: &TableDescriptor, key: &str) -> bool {
+    let kind = pg::binding::TextKind::PartitionKey;
+    let names = analyzer_catalog::for_expression(key, table.id, catalog).ok();
+    let named = names.and_then(|names| names.references(table.id, (kind, key)).ok()).unwrap_or_default();
+    named.iter().any(|address| address.oid == pg::oids::row_type(oids::of(table.id)))
+        || (table.position(&table.name).is_none() && kind.columns(key).contains(&table.name))
 }
 
 /// Returns a table's deparsed partition key. Fails with 0A000 for a unique constraint that does not contain the key.
