@@ -20,6 +20,10 @@ INSERT INTO counted VALUES (6);
 SELECT pg_stat_force_next_flush();
 COMMIT;
 TABLE counts;
+SELECT stats_reset AS earlier FROM pg_stat_wal \gset
+SELECT pg_stat_reset_shared('wal');
+SELECT stats_reset > :'earlier' FROM pg_stat_wal;
+SELECT pg_stat_reset_shared('tables');
 ANALYZE counted;
 SELECT analyze_count FROM counts;
 SELECT pg_stat_reset_single_table_counters('counted'::regclass), pg_stat_force_next_flush();

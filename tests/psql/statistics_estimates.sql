@@ -22,6 +22,7 @@ SELECT most_common_vals, most_common_val_nulls, most_common_freqs, most_common_b
 SELECT item.* FROM pg_statistic_ext_data, pg_mcv_list_items(stxdmcv) item ORDER BY index;
 SELECT statistics_name, expr, null_frac, avg_width, n_distinct, most_common_vals, to_json(most_common_vals) FROM pg_stats_ext_exprs ORDER BY 1;
 SELECT (unnest(stxdexpr)).stadistinct, (unnest(stxdexpr)).stavalues1 FROM pg_statistic_ext_data ORDER BY 1;
+SELECT to_json(d) -> 'stxdinherit', (SELECT row_to_json(pg_am.*) -> 'amname' FROM pg_am WHERE oid = 403) FROM pg_statistic_ext_data d;
 SELECT to_json(s) -> 'n_distinct', n_distinct::text FROM pg_stats_ext s WHERE statistics_name = 'by_zip';
 SELECT condition, estimate('SELECT * FROM address WHERE ' || condition) FROM unnest(ARRAY[
     'zip = 1 AND city = ''c1''', 'zip IN (1, 2) AND city IN (''c1'', ''c2'') AND floor = 3', 'zip BETWEEN 3 AND 7',

@@ -28,6 +28,21 @@ pub struct SystemRelation {
 
 pub(crate) const PG_CATALOG: &str = "pg_catalog";
 
+/// The system tables that all databases share.
+pub const SHARED_TABLES: [&str; 11] = [
+    "pg_auth_members",
+    "pg_authid",
+    "pg_database",
+    "pg_db_role_setting",
+    "pg_parameter_acl",
+    "pg_replication_origin",
+    "pg_shdepend",
+    "pg_shdescription",
+    "pg_shseclabel",
+    "pg_subscription",
+    "pg_tablespace",
+];
+
 static RELATIONS: LazyLock<Vec<SystemRelation>> = LazyLock::new(|| {
     let lines = include_str!("relations.txt").lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(read).collect()

@@ -82,21 +82,22 @@ CREATE VIEW pg_stat_gssapi AS
     SELECT pid, false AS gss_authenticated, NULL::text AS principal, false AS encrypted FROM pg_stat_activity;
 
 -- Monitoring tools read the next four views. FlareDB has no background writer, archiver, WAL or standby, so they count nothing.
+-- The time of a view's last reset is kept under the view's oid.
 CREATE VIEW pg_stat_bgwriter AS
     SELECT 0::int8 AS checkpoints_timed, 0::int8 AS checkpoints_req, 0::float8 AS checkpoint_write_time,
            0::float8 AS checkpoint_sync_time, 0::int8 AS buffers_checkpoint, 0::int8 AS buffers_clean,
            0::int8 AS maxwritten_clean, 0::int8 AS buffers_backend, 0::int8 AS buffers_backend_fsync,
-           0::int8 AS buffers_alloc, pg_postmaster_start_time() AS stats_reset;
+           0::int8 AS buffers_alloc, coalesce(pg_stat_get_db_stat_reset_time(12289), pg_postmaster_start_time()) AS stats_reset;
 
 CREATE VIEW pg_stat_archiver AS
     SELECT 0::int8 AS archived_count, NULL::text AS last_archived_wal, NULL::timestamptz AS last_archived_time,
            0::int8 AS failed_count, NULL::text AS last_failed_wal, NULL::timestamptz AS last_failed_time,
-           pg_postmaster_start_time() AS stats_reset;
+           coalesce(pg_stat_get_db_stat_reset_time(12285), pg_postmaster_start_time()) AS stats_reset;
 
 CREATE VIEW pg_stat_wal AS
     SELECT 0::int8 AS wal_records, 0::int8 AS wal_fpi, 0::numeric AS wal_bytes, 0::int8 AS wal_buffers_full,
            0::int8 AS wal_write, 0::int8 AS wal_sync, 0::float8 AS wal_write_time, 0::float8 AS wal_sync_time,
-           pg_postmaster_start_time() AS stats_reset;
+           coalesce(pg_stat_get_db_stat_reset_time(12293), pg_postmaster_start_time()) AS stats_reset;
 
 CREATE VIEW pg_stat_database_conflicts AS
     SELECT oid AS datid, datname, 0::int8 AS confl_tablespace, 0::int8 AS confl_lock, 0::int8 AS confl_snapshot,

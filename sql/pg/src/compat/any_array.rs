@@ -5,11 +5,22 @@ use rupg_common::Error;
 use rupg_sql::nodes::Node;
 use rupg_types::{Record, Value, oid};
 
-use crate::parse::{parsed::parse, walk::each_node};
+use crate::parse::{
+    parsed::{not_yet, parse},
+    walk::each_node,
+};
 
 /// The functions that PostgreSQL lets take an `anyarray`, because their result does not depend on its element type.
 const FUNCTIONS: [&str; 7] =
     ["array_dims", "array_length", "array_lower", "array_ndims", "array_to_string", "array_upper", "cardinality"];
+
+/// The name of the missing feature, where a function cannot be given an `anyarray`.
+const UNSUPPORTED: &str = "this use of a value of type anyarray";
+
+/// Returns the error 0A000 if `error` is rupg's for a function that is given an `anyarray`.
+pub(crate) fn refusal(error: &Error) -> Option<Error> {
+    (error.message() == "argument declared anyarray is not an array but type anyarray").then(|| not_yet(UNSUPPORTED))
+}
 
 /// Returns the `anyarray` that holds an `array` of the type `of`.
 pub(crate) fn wrap(of: u32, array: Value) -> Value {
@@ -29,7 +40,7 @@ pub(crate) fn unwrapped(of: u32, value: &Value) -> (u32, &Value) {
 /// `text[]`. Returns whether that has changed the statement.
 pub(crate) fn cast_arguments(statement: &mut Node, error: &Error) -> bool {
     let mut found = false;
-    if error.message() == "argument declared anyarray is not an array but type anyarray" {
+    if refusal(error).as_ref().unwrap_or(error).message() == not_yet(UNSUPPORTED).message() {
         each_node(statement, &mut |node| {
             if let Node::FuncCall(call) = node
                 && matches!(call.funcname.last(), Some(Some(Node::String(name))) if FUNCTIONS.contains(&&**name))

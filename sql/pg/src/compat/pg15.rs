@@ -66,7 +66,7 @@ pub fn worded(error: Error) -> Error {
     if let Some(refusal) = crate::extensions::base_type::catalog::refusal(&error) {
         return refusal;
     }
-    if let Some(refusal) = super::anonymous_rows::refusal(&error) {
+    if let Some(refusal) = super::anonymous_rows::refusal(&error).or_else(|| super::any_array::refusal(&error)) {
         return refusal;
     }
     if let Some(older) = super::older_wording::of(&error) {

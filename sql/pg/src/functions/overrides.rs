@@ -316,6 +316,7 @@ pub const SESSIONS: &[&str] = &[
     "pg_stat_get_*",
     "pg_stat_have_stats",
     "pg_stat_reset",
+    "pg_stat_reset_shared",
     "pg_stat_reset_single_*",
     "pg_stat_statements_reset",
     "pg_statistics_obj_is_visible",

@@ -61,7 +61,7 @@ fn float(bytes: &mut Recv<'_>) -> Result<Value> {
     Ok(Value::Float8(f64::from_be_bytes(bits)))
 }
 
-/// Returns the value of type `pg_ndistinct` or `pg_dependencies` that is shown as an object with these keys and numbers.
+/// Returns the value of type `pg_ndistinct` or `pg_dependencies` that shows these keys with their numbers.
 pub fn numbers_by_columns(entries: impl Iterator<Item = (String, String)>) -> Value {
     let entries = Vec::from_iter(entries.map(|(key, number)| format!("\"{key}\": {number}")));
     if entries.is_empty() { Value::Null } else { Value::Bytea(format!("{{{}}}", entries.join(", ")).into_bytes()) }

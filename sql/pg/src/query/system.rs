@@ -141,7 +141,7 @@ pub(crate) fn put_into_text(
         return Err(crate::parse::parsed::not_yet("a statement on a TOAST table"));
     }
     each_node(node, &mut query_for_function);
-    let mut found = BTreeSet::new();
+    let (mut found, mut aliases, mut whole_rows) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     each_node(node, &mut |node| match node {
         Node::RangeVar(relation) => {
             let (schema, Some(name)) = (relation.schemaname.as_deref(), relation.relname.as_deref()) else { return };
@@ -150,13 +150,18 @@ pub(crate) fn put_into_text(
             match hiding(name).filter(|_| schema.is_none()) {
                 Some(own) => relation.schemaname = Some(own.as_str().into()),
                 None => {
+                    let alias = relation.alias.as_ref().and_then(|alias| alias.aliasname.as_deref());
+                    aliases.insert(alias.unwrap_or(name).to_owned());
                     relation.schemaname = Some(relations::INSIDE.into());
                     found.insert(at);
                 }
             }
         }
-        // A column reference that is qualified with the schema.
         Node::ColumnRef(column) => {
+            if let [Some(Node::String(name))] | [Some(Node::String(name)), Some(Node::A_Star(_))] = &column.fields[..] {
+                whole_rows.insert(name.to_string());
+            }
+            // A column reference that is qualified with the schema.
             if let [Some(Node::String(schema)), Some(Node::String(relation)), _, ..] = &mut column.fields[..]
                 && relations::place_inside(Some(schema), relation).is_some()
             {
@@ -170,6 +175,10 @@ pub(crate) fn put_into_text(
     }
     let mut names = Arc::unwrap_or_clone(names);
     found.into_iter().try_for_each(|at| names.add_own(at))?;
+    // Listing the types again takes time, so it is done only if the statement may need a system table's row type.
+    if !aliases.is_disjoint(&whole_rows) {
+        names.forget_types();
+    }
     Ok(Arc::new(names))
 }
 

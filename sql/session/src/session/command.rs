@@ -601,8 +601,7 @@ impl Session {
         comment::settle(&before, &mut pending);
         ddl::statistics::settle(&before, &mut pending)?;
         publication::settle(&before, &mut pending)?;
-        let features = ddl::cluster_version::gated_features(&before, &pending);
-        self.gateway.check_cluster_version(&features).boxed().await?;
+        self.gateway.check_cluster_version(&ddl::cluster_version::gated_features(&before, &pending)).boxed().await?;
         crate::ddl::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
         self.check_tables_not_in_use(ddl, (&*before, &pending), tag).boxed().await?;

@@ -7,7 +7,7 @@ use catalog::{
     CatalogSnapshot,
     access::denied,
     error::{SqlError, SqlResult, SqlState},
-    system::oids,
+    system::{PG_CATALOG, oids},
     types::Datum,
 };
 use proto::wire::{CountersRequest, StatementsRequest, gateway_request::Body};
@@ -98,7 +98,17 @@ fn counter_named(name: &str) -> Option<Counter> {
     COUNTERS.iter().find(|(known, _)| *known == name).map(|(_, counter)| *counter)
 }
 
-/// Returns a count as its function does. An object without the count has 0, but a function that was not called has NULL.
+/// Returns the oid of the view that `pg_stat_reset_shared(target)` resets. Fails with 22023 for an unknown target.
+fn shared_view(target: &str) -> SqlResult<u32> {
+    let view = pg::relations::named(PG_CATALOG, &format!("pg_stat_{target}"));
+    let view = view.filter(|_| matches!(target, "archiver" | "bgwriter" | "recovery_prefetch" | "wal"));
+    view.map(|view| view.oid).ok_or_else(|| {
+        SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized reset target: \"{target}\""))
+            .with_hint("Target must be \"archiver\", \"bgwriter\", \"recovery_prefetch\", or \"wal\".")
+    })
+}
+
+/// Returns a count as its function does. A missing count is 0, except that it is NULL for a function.
 fn shown(counter: Counter, count: Option<u64>) -> Datum {
     match (counter, count) {
         (Counter::Calls | Counter::CallMicros | Counter::OwnCallMicros, None) => Datum::Null,
@@ -219,8 +229,9 @@ impl Session {
         }))
     }
 
-    /// Runs `pg_stat_reset()`, `pg_stat_reset_single_…(oid)` or `pg_stat_statements_reset(role, database, query id)` on
-    /// all nodes. Fails with 42501 unless the user is a superuser.
+    /// Runs `pg_stat_reset()`, `pg_stat_reset_single_…(oid)`, `pg_stat_reset_shared(target)` or
+    /// `pg_stat_statements_reset(role, database, query id)` on all nodes.
+    /// Fails with 42501 unless the user is a superuser.
     pub(super) async fn reset_statistics(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<()> {
         if !self.snapshot().is_superuser() {
             return Err(denied(format!("permission denied for function {name}")));
@@ -232,6 +243,9 @@ impl Session {
                 Body::Statements(StatementsRequest { role_oid, database_oid, query_id, reset: true })
             }
             [oid] => Body::Counters(CountersRequest { database_id, reset: false, reset_oid: oid as u32 }),
+            _ if let [Datum::Text(target)] = arguments => {
+                Body::Counters(CountersRequest { database_id, reset: false, reset_oid: shared_view(target.as_str())? })
+            }
             _ => Body::Counters(CountersRequest { database_id, reset: true, reset_oid: 0 }),
         };
         let client = self.gateway.client().clone();

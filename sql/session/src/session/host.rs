@@ -99,8 +99,9 @@ impl Backend for SessionHost<'_> {
         {
             return Ok(Arc::new(rows));
         }
-        let snapshot = session.snapshot();
-        self.guard.block_on(Box::pin(crate::system_rows::of_scan(scan, &snapshot, &session.backend.sequences, txn)))?
+        let (snapshot, facts) = (session.snapshot(), session.shared_facts());
+        let rows = crate::system_rows::of_scan(scan, &snapshot, &facts, &session.backend.sequences, txn);
+        self.guard.block_on(Box::pin(rows))?
     }
 
     fn has_busy_neighbours(&self) -> bool {

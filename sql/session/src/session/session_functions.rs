@@ -87,16 +87,12 @@ impl Session {
             "pg_event_trigger_table_rewrite_oid" | "pg_event_trigger_table_rewrite_reason" => self.table_rewrite(name),
             "pg_export_snapshot" => self.export_snapshot().await.map(Datum::text),
             _ if super::large_objects::is_function(name) => Box::pin(self.large_object_function(name, arguments)).await,
-            "pg_stat_reset"
-            | "pg_stat_reset_single_function_counters"
-            | "pg_stat_reset_single_table_counters"
-            | "pg_stat_statements_reset" => self.reset_statistics(name, arguments).await.map(|()| void()),
+            _ if name.starts_with("pg_stat_reset") || name == "pg_stat_statements_reset" => {
+                self.reset_statistics(name, arguments).await.map(|()| void())
+            }
             _ if let Some(what) = name.strip_prefix("pg_stat_get_") => self.statistic(what, arguments).await,
             "pg_stat_have_stats" => Box::pin(self.have_statistics(arguments)).await,
-            "pg_stat_clear_snapshot" => {
-                self.transaction.cumulative.clear_snapshot();
-                Ok(void())
-            }
+            "pg_stat_clear_snapshot" => Ok(self.clear_statistics_snapshot()),
             "pg_settings_get_flags" => self.setting_flags(text(arguments, 0).unwrap_or_default()),
             "pg_postmaster_start_time" | "pg_conf_load_time" => {
                 Ok(Datum::TimestampTz(self.gateway.started_us() as i64))
@@ -198,6 +194,12 @@ impl Session {
             Err(error) if is_true(arguments, 1) && error.sqlstate == SqlState::UNDEFINED_OBJECT => Ok(Datum::Null),
             Err(error) => Err(error),
         }
+    }
+
+    /// Implements `pg_stat_clear_snapshot`.
+    fn clear_statistics_snapshot(&mut self) -> Datum {
+        self.transaction.cumulative.clear_snapshot();
+        void()
     }
 
     /// Implements `pg_settings_get_flags`, which is NULL for an unknown setting.

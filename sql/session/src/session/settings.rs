@@ -604,7 +604,7 @@ impl Settings {
             .map(|(name, value)| (name, value.to_owned()))
             .collect()
     }
-    /// Reserves the prefix `plpgsql.`. Removes the custom settings that PL/pgSQL does not know, and returns their names.
+    /// Reserves the prefix `plpgsql.`. Removes the custom settings that are not PL/pgSQL's, and returns them.
     pub(super) fn reserve_plpgsql(&mut self) -> Vec<String> {
         self.reserves_plpgsql = true;
         let unknown =

@@ -100,6 +100,7 @@ impl Session {
                 );
                 catalog::system::pg_shdepend::rows(&[vec![own], others].concat())?
             }
+            "pg_file_settings" => pg_file_settings(self.snapshot().roles()),
             "pg_cursors" => self.pg_cursors(),
             _ => return Ok(None),
         }))
@@ -139,6 +140,16 @@ impl Session {
         }
         rows
     }
+}
+
+/// Builds `pg_file_settings` from the values of ALTER SYSTEM, which are in no file.
+fn pg_file_settings(roles: &catalog::Roles) -> SystemTable {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_file_settings");
+    for (number, (name, value)) in (1..).zip(roles.system_settings.iter().chain(&roles.placement)) {
+        let applied = ("applied", truth(true));
+        rows.push(&[("seqno", Datum::Int4(number)), ("name", text(name)), ("setting", text(value)), applied]);
+    }
+    rows
 }
 
 /// Builds `pg_hba_file_rules` from the login rules. Its `error` column is NULL, because rules are validated when set.

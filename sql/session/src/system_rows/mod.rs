@@ -23,6 +23,7 @@ use crate::{cluster, sequence::Sequences};
 pub async fn of_scan(
     scan: &SystemScan,
     snapshot: &Arc<CatalogSnapshot>,
+    facts: &pg::SessionSnapshot,
     sequences: &Sequences,
     txn: &kv::Txn,
 ) -> SqlResult<Arc<SystemTable>> {
@@ -49,7 +50,7 @@ pub async fn of_scan(
         return statistics::pg_statistic(snapshot, txn.client()).await.map(Arc::new);
     }
     if schema == PG_CATALOG && statistics_objects::NAMES.contains(&name) {
-        return statistics_objects::rows(name, snapshot, txn.client()).await.map(Arc::new);
+        return statistics_objects::rows(name, snapshot, facts, txn.client()).await.map(Arc::new);
     }
     let objects = || LargeObjects::new(txn.clone(), snapshot.searched().database);
     match (schema, name) {

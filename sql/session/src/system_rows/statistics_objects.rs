@@ -1,5 +1,5 @@
-//! Builds `pg_statistic_ext_data`, `pg_stats_ext` and `pg_stats_ext_exprs` from the data that ANALYZE has stored for the
-//! objects of CREATE STATISTICS (PostgreSQL manual, 53.53, 54.28 and 54.29).
+//! Builds `pg_statistic_ext_data`, `pg_stats_ext` and `pg_stats_ext_exprs` from the data that ANALYZE has stored for
+//! the objects of CREATE STATISTICS (PostgreSQL manual, 53.53, 54.28 and 54.29).
 
 use catalog::{
     CatalogSnapshot, Object, Table,
@@ -32,10 +32,17 @@ struct ShownObject<'a> {
     definition: &'a Definition,
     statistics: ObjectStatistics,
     inherited: bool,
+    /// The settings, such as the time zone, under which values are shown.
+    facts: &'a SessionSnapshot,
 }
 
 /// Builds the relation `name`, which is one of [`NAMES`].
-pub async fn rows(name: &str, snapshot: &CatalogSnapshot, client: &kv::Client) -> SqlResult<SystemTable> {
+pub async fn rows(
+    name: &str,
+    snapshot: &CatalogSnapshot,
+    facts: &SessionSnapshot,
+    client: &kv::Client,
+) -> SqlResult<SystemTable> {
     let may_see = |table: &Table| {
         name == DATA
             || (snapshot.check_owner(&Securable::table(table)).is_ok()
@@ -56,7 +63,7 @@ pub async fn rows(name: &str, snapshot: &CatalogSnapshot, client: &kv::Client) -
         let Ok(definition) = Definition::compile(object, table, snapshot) else { continue };
         for inherited in [false, true] {
             let Some(statistics) = definition.decode(&record, inherited) else { continue };
-            let shown = ShownObject { object, table, definition: &definition, statistics, inherited };
+            let shown = ShownObject { object, table, definition: &definition, statistics, inherited, facts };
             rows.extend(match name {
                 DATA => vec![shown.data_row()?],
                 "pg_stats_ext" => vec![shown.view_row(&said, snapshot)?],
@@ -90,10 +97,9 @@ impl ShownObject<'_> {
     }
 
     fn items(&self) -> SqlResult<Vec<McvItem>> {
-        let facts = SessionSnapshot::default();
         let item = |own: &Combination| -> SqlResult<McvItem> {
             let values = self.definition.keys.iter().zip(&own.values).enumerate().map(|(at, (key, number))| {
-                pg::io::output(key.gives().pg_type.oid(), self.statistics.value(at, *number), &facts)
+                pg::io::output(key.gives().pg_type.oid(), self.statistics.value(at, *number), self.facts)
             });
             let values = values.collect::<pg::Result<Vec<_>>>()?;
             Ok(McvItem { values, frequency: own.frequency, base_frequency: own.base_frequency })

@@ -1,8 +1,8 @@
 //! Cumulative statistics (PostgreSQL manual, 28.2): counts of the activity of a gateway's sessions since it started.
 //!
 //! ```text
-//!   statements ──► SessionCounters ── end of the transaction ──► Counters of this gateway ───┐
-//!                                                                Counters of other gateways ─┴─► Totals ──► views
+//!   statements ──► SessionCounters ── transaction ends ──► Counters of this gateway ───┐
+//!                                                          Counters of other gateways ─┴─► Totals ──► views
 //! ```
 //!
 //! Counters live in memory, so a node that restarts begins at zero. As in PostgreSQL, work that is rolled back counts too.
@@ -46,7 +46,8 @@ pub enum Counter {
     AutomaticAnalyses = 9,
     /// The number of sessions that have connected to a database.
     Sessions = 10,
-    /// When the counters of a database were last reset, in microseconds since 1970.
+    /// When the counters of a database were last reset, in microseconds since 1970. The oid 0 stands for the shared
+    /// system tables, and that of a view such as `pg_stat_wal` for its counters.
     ResetTime = 11,
     /// The number of tracked calls of a function.
     Calls = 12,
@@ -97,8 +98,13 @@ impl Counters {
             true => !origins.contains(&id),
             false => !is_meant(id) || (id != own && database.table_with(id).is_none() && !is_function(database, id)),
         });
-        self.clear(Counter::ResetTime, own);
-        self.add(Counter::ResetTime, own, now_us);
+        let scope = match only.and_then(|oid| pg::relations::all().iter().find(|relation| relation.oid == oid)) {
+            Some(view) if view.is_view => view.oid,
+            Some(table) if pg::relations::SHARED_TABLES.contains(&table.name) => 0,
+            _ => own,
+        };
+        self.clear(Counter::ResetTime, scope);
+        self.add(Counter::ResetTime, scope, now_us);
     }
 
     /// Removes the counters of dropped objects. An object whose id is higher than any in `catalog` may be new and not
@@ -110,6 +116,7 @@ impl Counters {
         let is_database = |oid: u32| catalog.databases().any(|known| oids::database(known.id) == oid);
         self.0.retain(|&(counter, id), _| match counter == Counter::NetRows as u32 {
             true => origins.contains(&id) || id > newest,
+            false if counter == Counter::ResetTime as u32 && id < pg::oids::oid_of(0) => true,
             false => catalog.table_with(id).is_some() || is_new(id) || is_function(catalog, id) || is_database(id),
         });
     }

@@ -71,8 +71,8 @@ pub(super) struct ObjectAnalysis {
 }
 
 impl ObjectAnalysis {
-    /// Computes the objects of `table` from the samples of its `own` rows, and of those with its descendants. Unless the
-    /// analysis is automatic, it fails if an expression does.
+    /// Computes the objects of `table` from the samples of its `own` rows, and of those with its descendants. Unless
+    /// the analysis is automatic, it fails if an expression does.
     pub fn new(table: &Table, options: &AnalyzeOptions, samples: [Option<RowSample>; 2]) -> SqlResult<Self> {
         let mut all = ObjectAnalysis::default();
         for object in objects_of(&options.catalog, table.id).filter(|_| samples.iter().any(Option::is_some)) {

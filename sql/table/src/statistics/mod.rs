@@ -370,8 +370,8 @@ impl Statistics {
         }
     }
 
-    /// Runs ANALYZE: reads all committed rows of a table, and stores its statistics. An automatic analysis is listed among
-    /// the node's background jobs. Returns warnings about statistics objects that could not be computed.
+    /// Runs ANALYZE: reads all committed rows of a table, and stores its statistics. An automatic analysis is listed
+    /// among the node's background jobs. Returns warnings about statistics objects that could not be computed.
     pub async fn analyze(&self, table: &Table, options: &AnalyzeOptions) -> SqlResult<Vec<SqlError>> {
         let start = |kind| options.automatic.then(|| self.client.jobs().start(kind, table.rows().start, 0));
         let job = start(JobKind::Statistics);

@@ -85,8 +85,8 @@ impl ExtendedEstimate {
         })
     }
 
-    /// Returns whether a key is an expression, or belongs to an object with dependencies or common combinations. For any
-    /// other key, the table's sample gives better estimates.
+    /// Returns whether a key is an expression, or belongs to an object with dependencies or common combinations. For
+    /// any other key, the table's sample gives better estimates.
     fn has_selectivity_data(&self, key: usize) -> bool {
         let mut data = self.members.iter().filter(|own| own.keys.contains(&key)).map(|own| &own.statistics.data);
         pg::eval::as_column(&self.keys[key]).is_none()

@@ -27,20 +27,6 @@ use crate::{
 
 const PG_CATALOG: &str = "pg_catalog";
 const CLUSTER: &str = "CLUSTER";
-/// The system tables that all databases share.
-const SHARED_TABLES: [&str; 11] = [
-    "pg_auth_members",
-    "pg_authid",
-    "pg_database",
-    "pg_db_role_setting",
-    "pg_parameter_acl",
-    "pg_replication_origin",
-    "pg_shdepend",
-    "pg_shdescription",
-    "pg_shseclabel",
-    "pg_subscription",
-    "pg_tablespace",
-];
 
 pub(super) fn read(sql: &str, _: &str) -> SqlResult<Option<Arc<dyn UtilityStatement>>> {
     Maintenance::parse(sql).map(|statement| Some(shared(statement))).map_err(|error| SqlError::located(error, sql))
@@ -120,7 +106,7 @@ impl Session {
 
     /// Warns if `name` is a system table that the user may not maintain.
     fn check_system_table(&mut self, statement: &Maintenance, name: &RelationName, catalog: &CatalogSnapshot) {
-        let is_shared = SHARED_TABLES.contains(&name.1.as_str());
+        let is_shared = pg::relations::SHARED_TABLES.contains(&name.1.as_str());
         let is_allowed = catalog.is_superuser()
             || (!is_shared && catalog.check_owner(&Securable::database(&self.backend.database)).is_ok());
         if !is_allowed && schema_of(catalog, name).as_deref() == Some(PG_CATALOG) {
