@@ -71,6 +71,19 @@ async fn who_knows_the_password_has_a_session() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_md5_password_serves_only_under_an_md5_rule() {
+    let port = Port::open().await;
+    let log_in = |user, password| psql(&port, user, password, "sslmode=disable");
+    let mut session = with_passwords(&port).await;
+    say(&mut session, &["SET password_encryption = md5", "CREATE ROLE bob LOGIN PASSWORD 'chalk'"]).await;
+    assert!(log_in("bob", "chalk").is_err());
+    say(&mut session, &["ALTER SYSTEM SET hba = 'host all all all md5'"]).await;
+    assert_eq!(log_in("bob", "chalk"), Ok("bob".to_owned()));
+    assert!(log_in("bob", "Chalk").is_err());
+    assert_eq!(log_in("ann", "pencil"), Ok("ann".to_owned()), "a SCRAM password still serves");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_node_asks_for_the_password_as_soon_as_it_is_set() {
     let port = Port::open().await;
     let other = port.beside().await;

@@ -246,6 +246,7 @@ impl CatalogSnapshot {
             (ObjectKind::View, _) if address.oid == oids::rule(object.id) => format!("rule _RETURN on {}", view()),
             (ObjectKind::View, _) if address == Address::relation(oids::view(object.id)) => view(),
             (ObjectKind::Extension, _) => format!("extension {}", object.name),
+            (ObjectKind::Database, _) => format!("database {}", object.name),
             (ObjectKind::EventTrigger, _) => format!("event trigger {}", object.name),
             (ObjectKind::Publication, _) => format!("publication {}", object.name),
             (ObjectKind::PublishedTable | ObjectKind::PublishedSchema, _) => {

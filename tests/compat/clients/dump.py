@@ -101,6 +101,12 @@ CREATE INDEX shelf_words ON shop.shelf USING gin (to_tsvector('shop.words', labe
 INSERT INTO shop.shelf VALUES ('hall.left', 'Poésies complètes', lo_from_bytea(4711, decode(repeat('0123456789', 9000), 'hex')));
 CREATE FUNCTION shop.items(d xml) RETURNS SETOF int LANGUAGE plpgsql
     AS $$BEGIN RETURN QUERY SELECT n FROM XMLTABLE('//i' PASSING d COLUMNS n int PATH '.'); END$$;
+CREATE PUBLICATION some_books FOR TABLE book (id, title) WHERE (id < 100), visit WITH (publish = 'insert', publish_via_partition_root);
+CREATE PUBLICATION whole_shop FOR TABLES IN SCHEMA shop WITH (publish = 'insert, truncate');
+COMMENT ON PUBLICATION some_books IS 'for the search';
+CREATE FUNCTION reload() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN NOTIFY schema_changed; END$$;
+CREATE EVENT TRIGGER reload ON ddl_command_end WHEN TAG IN ('CREATE TABLE', 'COMMENT') EXECUTE FUNCTION reload();
+ALTER EVENT TRIGGER reload ENABLE ALWAYS;
 COMMENT ON LARGE OBJECT 4711 IS 'a photo';
 GRANT SELECT ON LARGE OBJECT 4711 TO dump_reader;
 COMMENT ON TABLE book IS 'what is sold';

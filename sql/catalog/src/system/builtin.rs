@@ -6,7 +6,10 @@ use std::sync::Arc;
 use pg::{ObjectKind, Value};
 
 use super::{functions::expression_of, table::SystemTable};
-use crate::{CatalogSnapshot, analyzer_catalog, analyzer_catalog::Group, error::SqlResult, name::PG_CATALOG};
+use crate::{
+    CatalogSnapshot, analyzer_catalog, analyzer_catalog::Group, descriptor::TEMPORARY, error::SqlResult,
+    name::PG_CATALOG, oids,
+};
 
 /// The system tables whose rows the PostgreSQL emulation (crate `pg`) supplies, both for built-in and for user-defined
 /// objects.
@@ -122,6 +125,15 @@ pub fn rows_of(groups: &[Group], table: &SystemTable, name: &str) -> SqlResult<p
 /// Returns a system table's rows from the crate `pg`: for user-defined objects if `of_users`, else for built-in ones.
 fn read(names: &Arc<pg::AnalyzerCatalog>, table: &SystemTable, name: &str, of_users: bool) -> SqlResult<pg::Rows> {
     let mut rows = pg::system_rows::of(names, name, table.columns(), of_users)?.unwrap_or_default();
+    // The analyser numbers temporary schemas by itself.
+    if let Some(at) = table.columns().iter().position(|(column, _)| of_users && column.ends_with("namespace")) {
+        for row in &mut rows {
+            let schema = row[at].as_oid().and_then(|oid| names.added_schema(oid));
+            if let Some(schema) = schema.filter(|schema| schema.starts_with(TEMPORARY)) {
+                row[at] = Value::Oid(oids::temporary(schema));
+            }
+        }
+    }
     // PostgreSQL stores expression trees in these columns. Replace them with texts or placeholders that FlareDB's
     // `pg_get_expr` can show.
     if let ("pg_type", Some(stored), Some(shown)) = (name, table.place("typdefaultbin"), table.place("typdefault")) {
@@ -133,8 +145,10 @@ fn read(names: &Arc<pg::AnalyzerCatalog>, table: &SystemTable, name: &str, of_us
         for row in rows.iter_mut().filter(|row| row[stored] != Value::Null) {
             row[stored] = Value::Text(expression_of(row[0].as_oid().unwrap_or_default()));
         }
-        // Later PostgreSQL versions list a domain's NOT NULL as a constraint without an expression. Omit those rows.
-        rows.retain(|row| name != "pg_constraint" || row[stored] != Value::Null);
+    }
+    // Later PostgreSQL versions list a domain's NOT NULL as a constraint. Omit those rows.
+    if let Some(kind) = table.place("contype") {
+        rows.retain(|row| matches!(row[kind], Value::Char(b'c' | b't')));
     }
     Ok(rows)
 }

@@ -1,13 +1,13 @@
-//! `pg_constraint`: the constraints of tables and domains.
+//! `pg_constraint`: the constraints of tables and domains, and constraint triggers.
 
 use super::{
-    exclusions,
+    builtin, exclusions,
     functions::expression_of,
     table::{SystemTable, int4, oid, text, truth},
     user_objects,
 };
 use crate::{
-    CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
+    CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor, analyzer_catalog,
     dependency::partition_members,
     descriptor::{annotation::AnnotationKind, foreign_key::Deferral},
     error::SqlResult,
@@ -83,6 +83,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             push_foreign_key(&mut rows, snapshot, (own.child, table), &key, Some(own.parent_id));
         }
     }
+    let triggers = snapshot.of_kind(pg::ObjectKind::Trigger).map(|trigger| trigger.id);
+    rows.extend(builtin::rows_of(&analyzer_catalog::groups(triggers, snapshot)?, &rows, "pg_constraint")?);
     rows.extend(user_objects::of_types(snapshot, &rows, "pg_constraint")?);
     Ok(rows)
 }

@@ -333,6 +333,7 @@ impl Statement {
         if let Some(authority) = runtime.authority() {
             names.apply_casts(&mut query);
             column_privileges::add_excluded(&mut query, runtime);
+            privileges::add_element_casts(&mut query);
             privileges::check_schemas(&query, authorship, runtime, &*authority)?;
             row_security::apply(&mut query, runtime, names, &*authority, authorship)?;
             refusal = privileges::check(&query, names, &*authority).err();

@@ -56,6 +56,22 @@ pub(crate) fn through(perm: &PermInfo) -> Option<u32> {
     Some(perm.check_as).filter(|view| *view != 0)
 }
 
+/// Adds the functions that cast the elements of arrays to those that the statement calls. The analyser omits them.
+pub(crate) fn add_element_casts(query: &mut Query) {
+    let mut called = Vec::new();
+    for (expr, depth) in query.all_exprs(0) {
+        expr.find(depth, &mut |expr, _| {
+            if let ExprKind::ArrayCoerce { element, .. } = &expr.kind
+                && let ExprKind::Func(call) = &element.kind
+            {
+                called.push(call.oid);
+            }
+            None::<()>
+        });
+    }
+    query.funcs.extend(called);
+}
+
 /// Checks the privileges for the relations and functions that a statement uses.
 pub(crate) fn check(query: &Query, names: &AnalyzerCatalog, authority: &dyn Authority) -> Result<()> {
     // Skip the relations read through system views, which belong to the bootstrap superuser.

@@ -247,6 +247,11 @@ impl AnalyzerCatalog {
         self.namespace(schema).map(drop)
     }
 
+    /// Returns the name of a schema that was added to this catalog.
+    pub fn added_schema(&self, oid: u32) -> Option<&str> {
+        self.catalog.schema(oid).map(|schema| schema.name.as_str())
+    }
+
     /// Adds a placeholder relation, so that `regclass` can resolve and show its name. Does nothing if the name or oid
     /// exists.
     pub fn add_name(&mut self, oid: u32, schema: &str, name: &str) -> Result<()> {

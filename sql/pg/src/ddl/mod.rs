@@ -230,7 +230,7 @@ mod tests {
     fn refusals_name_the_feature() {
         for (text, feature) in [
             ("create text search template t (lexize = f)", "CREATE TEXT SEARCH TEMPLATE"),
-            ("drop /* table */ access method m", "DROP ACCESS METHOD"),
+            ("create /* table */ access method m type table handler h", "CREATE ACCESS METHOD"),
             ("alter server e rename to f", "ALTER SERVER"),
             ("create or replace trusted language l handler h", "CREATE LANGUAGE"),
             ("create table t (a int, check (a > 0) not enforced)", "NOT ENFORCED"),

@@ -362,7 +362,7 @@ pub(crate) fn register() {
         for row in Vec::from_iter(replaced.filter_map(builtin::proc_by_oid)) {
             // Does the rupg library have its own implementation of this function? If so, the analyser may resolve calls
             // to that one, and FlareDB redirects them afterwards. If not, name lookup must find FlareDB's version.
-            let is_known = rupg_func::kernel(row.oid).is_some()
+            let is_known = (rupg_func::kernel(row.oid).is_some() && row.oid != record_functions::PUBLICATION_TABLES)
                 || matches!(
                     replacement(row.oid),
                     Some(Implementation::Sized(_) | Implementation::Regex | Implementation::Regression)

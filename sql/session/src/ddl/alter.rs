@@ -475,6 +475,9 @@ fn check_unused(catalog: &CatalogSnapshot, table: &Table, at: usize) -> SqlResul
             Some(Entity::Object(user)) if user.kind == ObjectKind::Function => {
                 ("by a function or procedure", depends())
             }
+            Some(Entity::Object(user)) if user.kind == ObjectKind::PublishedTable => {
+                ("by a publication WHERE clause", depends())
+            }
             Some(Entity::Object(_)) => ("by a view or rule", depends()),
             _ => continue,
         };

@@ -130,10 +130,8 @@ impl ExecutedCommand {
         let mut steps = Vec::new();
         for addresses in ids.into_iter().filter_map(|id| after.addresses(id).ok()) {
             // An operator class may bring its own family.
-            let family = addresses.iter().skip(1).filter(|own| own.class == PG_OPFAMILY);
-            steps.extend(
-                family.map(|own| ("CREATE OPERATOR FAMILY", *own)).chain(addresses.first().map(|own| (tag, *own))),
-            );
+            let step = |own: &Address| (if own.class == PG_OPFAMILY { "CREATE OPERATOR FAMILY" } else { tag }, *own);
+            steps.extend(addresses.first().map(step));
         }
         let name = name.filter(|name| steps.is_empty() && (self.replaces || resolve(&self.before, name).is_err()));
         steps.extend(name.and_then(|name| resolve(after, name).ok()).map(|own| (tag, own)));
