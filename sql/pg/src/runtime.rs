@@ -266,10 +266,13 @@ impl<'a> Runtime<'a> {
         let catalog = names.catalog();
         let created = catalog.operator(operator).zip(text.rsplit_once('('));
         let found = created.map(|(row, (name, _))| (name.to_owned(), [row.left, row.right])).or_else(|| {
-            let own = crate::extensions::base_type::members::operators(catalog).into_iter().find(|own| own.oid == operator)?;
+            let own = crate::extensions::base_type::members::operators(catalog)
+                .into_iter()
+                .find(|own| own.oid == operator)?;
             let schema = catalog.schema(own.namespace).map_or("public", |schema| &schema.name);
             let is_visible = self.facts.schemas.iter().any(|searched| searched == schema);
-            let qualifier = if is_visible { String::new() } else { format!("{}.", crate::parse::parsed::quoted(schema)) };
+            let qualifier =
+                if is_visible { String::new() } else { format!("{}.", crate::parse::parsed::quoted(schema)) };
             Some((qualifier + rupg_pgcatalog::builtin::operator_by_oid(own.like)?.name, own.operands))
         });
         let Some((name, types)) = found else { return Ok(text) };
@@ -394,7 +397,7 @@ impl rupg_func::Session for Runtime<'_> {
         }
     }
     fn setting_list(&self, name: &str, text: &str) -> Option<Vec<String>> {
-        (name == SEARCH_PATH).then(|| settings::schemas_of(text))
+        settings::NAME_LISTS.contains(&name).then(|| settings::schemas_of(text))
     }
     fn set_setting(&self, _: &str, _: Option<&str>, _: bool) -> Result<String> {
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "set_config in this place is not supported yet"))

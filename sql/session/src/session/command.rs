@@ -8,7 +8,7 @@ use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
     planted::Planted,
     table_locks::Mode,
-    types::{Datum, Format, FormatSettings, PgType},
+    types::{Datum, FormatSettings, PgType},
 };
 use futures::FutureExt;
 use pg::{access::AccessChange, ddl::Ddl, settings::SetStatement};
@@ -84,6 +84,23 @@ impl SchemaStatement<'_> {
 
 /// Maximum retries of a schema change after a conflict with another one.
 pub(super) const MAX_DDL_RETRIES: u32 = 50;
+
+/// Updates what is derived from the objects that a DDL statement has changed since the catalog `before`.
+async fn settle(
+    gateway: &crate::gateway::Gateway,
+    before: &CatalogSnapshot,
+    pending: &mut PendingDdl,
+) -> SqlResult<()> {
+    owner::settle(before, pending)?;
+    ddl::row_type::settle(before, pending)?;
+    foreign_key::settle(before, pending)?;
+    ddl::partition_constraint::settle(gateway, before, pending).await?;
+    ddl::create_table::check_temporary_names(before, pending)?;
+    comment::settle(before, pending);
+    ddl::statistics::settle(before, pending)?;
+    publication::settle(before, pending)?;
+    Ok(())
+}
 
 impl Session {
     /// Runs a command. `single` means that it is alone in its message and outside of a transaction. The futures of rare
@@ -389,11 +406,11 @@ impl Session {
         Ok((prepared, params))
     }
 
-    /// Runs an SQL EXECUTE statement, for a portal with these result formats.
+    /// Runs an SQL EXECUTE, which is the statement of the portal `outer`.
     pub(super) async fn execute_prepared(
         &mut self,
         statement: &Statement,
-        (formats, is_paged): (Vec<Format>, bool),
+        outer: &mut Portal,
         single: bool,
     ) -> SqlResult<RunningStatement> {
         let (prepared, params) = self.executed(statement).await?;
@@ -401,9 +418,12 @@ impl Session {
         if !runs {
             return Err(SqlError::unsupported("EXECUTE of a statement that is no query or change"));
         }
-        let mut portal = Portal { formats, is_paged, ..Portal::new(prepared, params) };
+        let (formats, is_paged, rule_rows) = (outer.formats.clone(), outer.is_paged, outer.rule_rows.clone());
+        let mut portal = Portal { formats, is_paged, rule_rows, ..Portal::new(prepared, params) };
         // A position would be one in the prepared text, which the client does not have at hand.
-        self.start(&mut portal, single).await.map_err(SqlError::without_position)
+        let started = self.start(&mut portal, single).await.map_err(SqlError::without_position);
+        outer.rule_rows = portal.rule_rows;
+        started
     }
 
     /// Runs PREPARE: plans the inner statement and stores it under its name.
@@ -593,15 +613,9 @@ impl Session {
                 catalog::user_types::learn(&before);
             }
         })?;
-        owner::settle(&before, &mut pending)?;
-        ddl::row_type::settle(&before, &mut pending)?;
-        foreign_key::settle(&before, &mut pending)?;
-        ddl::partition_constraint::settle(&self.gateway, &before, &mut pending).boxed().await?;
-        ddl::create_table::check_temporary_names(&before, &pending)?;
-        comment::settle(&before, &mut pending);
-        ddl::statistics::settle(&before, &mut pending)?;
-        publication::settle(&before, &mut pending)?;
-        self.gateway.check_cluster_version(&ddl::cluster_version::gated_features(&before, &pending)).boxed().await?;
+        settle(&self.gateway, &before, &mut pending).boxed().await?;
+        let features = ddl::cluster_version::gated_features(&before, &pending);
+        self.gateway.check_cluster_version(&features).boxed().await?;
         crate::ddl::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
         self.check_tables_not_in_use(ddl, (&*before, &pending), tag).boxed().await?;
@@ -609,6 +623,9 @@ impl Session {
             return self.discard_changes(pending, &before).map(|()| None);
         }
         self.keep_changes(pending)?;
+        if self.in_block() && self.open(false)?.txn.is_some() {
+            self.assign_xid().boxed().await?;
+        }
         if locks_late {
             // The ACCESS EXCLUSIVE lock was postponed to the end of an online table rewrite. Take it now, in case no
             // rewrite was needed.
