@@ -164,10 +164,6 @@ impl AnalyzerCatalog {
     pub(crate) fn catalog_mut(&mut self) -> &mut Catalog {
         Arc::make_mut(&mut self.catalog)
     }
-    /// Discards the cached list of types, so that it gets the row types of the tables that were added since.
-    pub(crate) fn forget_types(&mut self) {
-        self.types.take();
-    }
     pub(crate) fn set_catalog(&mut self, catalog: Catalog) {
         (self.catalog, self.before_tables) = (Arc::new(catalog), None);
         self.types.take();
