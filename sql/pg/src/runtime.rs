@@ -266,10 +266,13 @@ impl<'a> Runtime<'a> {
         let catalog = names.catalog();
         let created = catalog.operator(operator).zip(text.rsplit_once('('));
         let found = created.map(|(row, (name, _))| (name.to_owned(), [row.left, row.right])).or_else(|| {
-            let own = crate::extensions::base_type::members::operators(catalog).into_iter().find(|own| own.oid == operator)?;
+            let own = crate::extensions::base_type::members::operators(catalog)
+                .into_iter()
+                .find(|own| own.oid == operator)?;
             let schema = catalog.schema(own.namespace).map_or("public", |schema| &schema.name);
             let is_visible = self.facts.schemas.iter().any(|searched| searched == schema);
-            let qualifier = if is_visible { String::new() } else { format!("{}.", crate::parse::parsed::quoted(schema)) };
+            let qualifier =
+                if is_visible { String::new() } else { format!("{}.", crate::parse::parsed::quoted(schema)) };
             Some((qualifier + rupg_pgcatalog::builtin::operator_by_oid(own.like)?.name, own.operands))
         });
         let Some((name, types)) = found else { return Ok(text) };

@@ -246,7 +246,11 @@ impl Statement {
                 _ if analysed.is_err() && crate::compat::anonymous_rows::select_fields(node.to_mut()) => {}
                 _ if analysed.as_ref().is_err_and(|error| error.state() == SqlState::INVALID_COLUMN_REFERENCE)
                     && std::mem::take(&mut may_imply)
-                    && super::arbiter_condition::add_implied(node.to_mut(), &Runtime::naming(facts, &names), &parameters) => {}
+                    && super::arbiter_condition::add_implied(
+                        node.to_mut(),
+                        &Runtime::naming(facts, &names),
+                        &parameters,
+                    ) => {}
                 _ => {
                     let analyse =
                         |node: &Node| rupg_analyze::analyze(node, &Runtime::naming(facts, &names), &parameters);
@@ -347,6 +351,7 @@ impl Statement {
         if let Some(authority) = runtime.authority() {
             names.apply_casts(&mut query);
             column_privileges::add_excluded(&mut query, runtime);
+            privileges::add_element_casts(&mut query);
             privileges::check_schemas(&query, authorship, runtime, &*authority)?;
             row_security::apply(&mut query, runtime, names, &*authority, authorship)?;
             refusal = privileges::check(&query, names, &*authority).err();

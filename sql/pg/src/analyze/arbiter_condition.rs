@@ -80,7 +80,8 @@ pub(super) fn add_implied(statement: &mut Node, runtime: &Runtime<'_>, parameter
         let Some(query) = ParsedCondition::of(insert) else { return };
         // An invalid condition is reported by the analysis of the statement.
         let Ok(fact) = query.analyse(&parameters.types, runtime) else { return };
-        let is_implied = |stored: &str| rupg_analyze::node::read(stored).is_ok_and(|claim| implies(&[&fact], &claim, &reads_row));
+        let is_implied =
+            |stored: &str| rupg_analyze::node::read(stored).is_ok_and(|claim| implies(&[&fact], &claim, &reads_row));
         is_changed |= matches!(extend(part, runtime, &is_implied), Ok(Some(_)));
     });
     is_changed
