@@ -13,9 +13,7 @@ use rupg_types::{Value, oid};
 use super::{Environment, LazyProgram, Scalar, function::Function};
 use crate::{
     compat::column_definitions::{self, Field},
-    extensions,
     functions::{overrides, sizes},
-    oids,
     runtime::ValueStream,
 };
 
@@ -55,11 +53,8 @@ impl SetCall {
     /// Creates a call in FROM with these columns. An expression that is not set-returning yields one row.
     pub fn in_from(expr: Expr, columns: &[Column]) -> Self {
         let is_scalar = matches!(columns, [only] if only.ty == expr.ty);
-        let returns_any_row = match &expr.kind {
-            _ if is_scalar || expr.ty != oid::RECORD => false,
-            ExprKind::Func(call) => oids::object_of(call.oid).is_some() && !extensions::is_native(call.oid),
-            _ => true,
-        };
+        // A function's rows already have the types of its columns.
+        let returns_any_row = !is_scalar && expr.ty == oid::RECORD && !matches!(expr.kind, ExprKind::Func(_));
         let field = |own: &Column| Field { name: String::new(), oid: rupg_func::base_type(own.ty), type_mod: -1 };
         let checked_columns = returns_any_row.then(|| columns.iter().map(field).collect());
         let width = (!is_scalar).then_some(columns.len());

@@ -293,6 +293,7 @@ impl Pass<'_> {
             ExprKind::SubColumn(at) => text_type(*self.tested.get(*at)?),
             ExprKind::CaseTest => self.operand,
             ExprKind::CoerceToDomain(inner, form) if exactly(expr.ty).is_some() => {
+                expr.location = expr.location.or(inner.location);
                 expr.kind = match &inner.kind {
                     ExprKind::Const(_) => inner.kind.clone(),
                     _ => ExprKind::Relabel(inner.clone(), *form),
