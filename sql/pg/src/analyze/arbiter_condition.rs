@@ -1,8 +1,8 @@
-//! Parameters in the index condition of ON CONFLICT, as in `ON CONFLICT (id) WHERE state = $1` (manual, INSERT).
+//! The index condition of ON CONFLICT, as in `ON CONFLICT (id) WHERE state = $1` (manual, INSERT). A partial index is
+//! an arbiter if the condition implies its predicate, but the rupg library takes it only if the condition repeats that.
 //!
-//! Their values decide which partial indexes are arbiters, but the rupg library infers those during analysis. So the
-//! condition is extended by the predicates of all partial unique indexes, and the planner rules out those that the
-//! original condition does not imply.
+//! So the condition is extended by the predicates that it implies. One with parameters is extended by the predicates of
+//! all partial unique indexes, and the planner rules out those that the original condition does not imply.
 
 use rupg_analyze::{BoolOp, Env, Expr, ExprKind, Params};
 use rupg_catalog::Relation;
@@ -13,6 +13,7 @@ use rupg_types::{Value, oid};
 use super::fold;
 use crate::{
     compat::source::scope::strings,
+    eval::implication::implies,
     parse::{
         parsed::{not_yet, parse},
         walk::each_node,
@@ -67,10 +68,33 @@ fn parsed_conjuncts(condition: Option<Node>) -> Vec<Option<Node>> {
     }
 }
 
-/// Adds the predicates of the table's partial unique indexes to the index condition of an INSERT. Returns `None` if
-/// there are none.
-pub(super) fn extend(statement: &mut Node, runtime: &Runtime<'_>) -> Result<Option<ParsedCondition>> {
+fn reads_row(expr: &Expr) -> bool {
+    expr.find(0, &mut |part, _| matches!(part.kind, ExprKind::Var(_)).then_some(())).is_some()
+}
+
+/// Extends each index condition in `statement` by the predicates that it implies. Returns whether there was any.
+pub(super) fn add_implied(statement: &mut Node, runtime: &Runtime<'_>, parameters: &Params) -> bool {
+    let mut is_changed = false;
+    each_node(statement, &mut |part| {
+        let Node::InsertStmt(insert) = &*part else { return };
+        let Some(query) = ParsedCondition::of(insert) else { return };
+        // An invalid condition is reported by the analysis of the statement.
+        let Ok(fact) = query.analyse(&parameters.types, runtime) else { return };
+        let is_implied = |stored: &str| rupg_analyze::node::read(stored).is_ok_and(|claim| implies(&[&fact], &claim, &reads_row));
+        is_changed |= matches!(extend(part, runtime, &is_implied), Ok(Some(_)));
+    });
+    is_changed
+}
+
+/// Adds predicates of the table's partial unique indexes to the index condition of an INSERT: those whose stored form
+/// `is_wanted`. Returns `None` if there are none.
+pub(super) fn extend(
+    statement: &mut Node,
+    runtime: &Runtime<'_>,
+    is_wanted: &dyn Fn(&str) -> bool,
+) -> Result<Option<ParsedCondition>> {
     let Node::InsertStmt(insert) = statement else { return Ok(None) };
+    let original = ParsedCondition::of(insert);
     let (Some(relation), Some(catalog)) = (insert.relation.clone(), Env::catalog(runtime)) else { return Ok(None) };
     let name = Vec::from_iter(relation.schemaname.as_deref().into_iter().chain(relation.relname.as_deref()));
     let Ok(Some(table)) = rupg_analyze::relation_by_names(runtime, &name) else { return Ok(None) };
@@ -80,26 +104,31 @@ pub(super) fn extend(statement: &mut Node, runtime: &Runtime<'_>) -> Result<Opti
     let (Some(definition), mut terms) = (catalog.relation(table), Vec::new()) else { return Ok(None) };
     for index in catalog.relations() {
         let unique = index.index.as_ref().filter(|own| own.table == table && own.unique);
-        if let Some(predicate) = unique.and_then(|own| own.predicate.as_deref()) {
+        if let Some(predicate) = unique.and_then(|own| own.predicate.as_deref()).filter(|stored| is_wanted(stored)) {
             terms.extend(parse_predicate(predicate, definition, runtime)?);
         }
     }
     if terms.is_empty() {
         return Ok(None);
     }
-    let target = ResTarget { val: infer.whereClause.clone(), ..ResTarget::default() };
-    let query = SelectStmt {
-        targetList: vec![Some(Node::ResTarget(Box::new(target)))],
-        fromClause: vec![Some(Node::RangeVar(relation))],
-        ..SelectStmt::default()
-    };
     terms.extend(parsed_conjuncts(infer.whereClause.take()));
     let conjunction = BoolExpr { boolop: BoolExprType::AND_EXPR, args: terms, location: infer.location };
     infer.whereClause = Some(Node::BoolExpr(Box::new(conjunction)));
-    Ok(Some(ParsedCondition(Node::SelectStmt(Box::new(query)))))
+    Ok(original)
 }
 
 impl ParsedCondition {
+    /// Returns `None` if the statement has no index condition.
+    fn of(insert: &InsertStmt) -> Option<Self> {
+        let target = ResTarget { val: Some(inference(insert)?.whereClause.clone()?), ..ResTarget::default() };
+        let query = SelectStmt {
+            targetList: vec![Some(Node::ResTarget(Box::new(target)))],
+            fromClause: vec![Some(Node::RangeVar(insert.relation.clone()?))],
+            ..SelectStmt::default()
+        };
+        Some(ParsedCondition(Node::SelectStmt(Box::new(query))))
+    }
+
     /// Analyses the condition for a statement whose parameters have these types.
     pub(super) fn analyse(&self, types: &[u32], runtime: &Runtime<'_>) -> Result<Expr> {
         let query = rupg_analyze::analyze(&self.0, runtime, &Params { types: types.to_vec(), variable: false })?;
@@ -130,7 +159,9 @@ impl Statement {
         for index in &write.unique {
             for predicate in index.derived.iter().flat_map(|derived| &derived.predicate) {
                 let predicate = fold::condition(predicate.clone(), None, runtime)?;
-                if !conjuncts(&predicate).into_iter().all(|needed| given.iter().any(|term| term.same(needed))) {
+                let holds =
+                    |needed: &Expr| given.iter().any(|term| term.same(needed)) || implies(&given, needed, &reads_row);
+                if !conjuncts(&predicate).into_iter().all(holds) {
                     indexes.push(index.oid);
                     break;
                 }
