@@ -20,7 +20,7 @@ use crate::{
     analyzer_cache::{CachedAnalyzerCatalog, Sources},
     cluster,
     cluster::View,
-    descriptor::{ExpressionIndex, IndexDescriptor, TEMPORARY},
+    descriptor::{ExpressionIndex, IndexDescriptor, PRIMARY_INDEX, TEMPORARY},
     directory::words,
     error::SqlResult,
     name::{INFORMATION_SCHEMA, PG_CATALOG, quoted},
@@ -248,8 +248,23 @@ pub fn with_dependents(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Ana
 
 /// Returns the catalog in which to analyse `text`, a new expression (such as a check) of the table or domain `owner`.
 pub fn for_expression(text: &str, owner: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
+    for_text((pg::binding::TextKind::Expression, text), owner, snapshot)
+}
+
+/// Like [`for_expression`], for a text of any kind. The catalog also has the type that the text is assigned to.
+pub fn for_text(
+    (kind, text): (pg::binding::TextKind, &str),
+    owner: u32,
+    snapshot: &CatalogSnapshot,
+) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut wanted = RequestedObjects { runs: false, ..RequestedObjects::new(text, snapshot) };
     snapshot.by_id(owner).into_iter().for_each(|table| wanted.one(table));
+    if let pg::binding::TextKind::Assignment(oid, _) = kind
+        && let Some(id) = pg::oids::definer_of_type(oid)
+    {
+        snapshot.by_id(id).into_iter().for_each(|table| wanted.one(table));
+        wanted.by_id(id);
+    }
     wanted.by_id(owner);
     wanted.unnamed();
     wanted.follow();
@@ -799,7 +814,7 @@ fn link(names: &mut AnalyzerCatalog, table: &TableDescriptor, parents: &[&Table]
 /// Returns the table's unique indexes. `visible` has the positions of the columns that the analyser knows.
 fn unique_keys(table: &TableDescriptor, visible: &[usize]) -> Vec<UniqueKey> {
     let of = |at: &[usize]| at.iter().map(|at| visible.iter().position(|known| known == at)).collect::<Option<_>>();
-    let key = table.primary_key.as_ref().and_then(|name| {
+    let key = table.primary_key.as_ref().filter(|_| table.is_valid_index(PRIMARY_INDEX)).and_then(|name| {
         let columns = of(&table.key)?;
         Some(UniqueKey {
             oid: oids::primary_index(table),

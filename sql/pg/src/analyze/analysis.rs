@@ -229,9 +229,10 @@ impl Statement {
             drop_void_arguments(node.to_mut(), declared);
         }
         let condition = match super::arbiter_condition::has_parameter(&node) {
-            true => super::arbiter_condition::extend(node.to_mut(), &Runtime::naming(facts, &names))?,
+            true => super::arbiter_condition::extend(node.to_mut(), &Runtime::naming(facts, &names), &|_| true)?,
             false => None,
         };
+        let mut may_imply = true;
         loop {
             let analysed = Self::analysed(parsed, &names, facts, declared, &Authorship::User, |runtime| {
                 let mut query = rupg_analyze::analyze(&node, runtime, &parameters)?;
@@ -243,6 +244,9 @@ impl Statement {
                 _ if analysed.as_ref().is_err_and(|error| spell_out_row(node.to_mut(), error)) => {}
                 _ if analysed.as_ref().is_err_and(|error| any_array::cast_arguments(node.to_mut(), error)) => {}
                 _ if analysed.is_err() && crate::compat::anonymous_rows::select_fields(node.to_mut()) => {}
+                _ if analysed.as_ref().is_err_and(|error| error.state() == SqlState::INVALID_COLUMN_REFERENCE)
+                    && std::mem::take(&mut may_imply)
+                    && super::arbiter_condition::add_implied(node.to_mut(), &Runtime::naming(facts, &names), &parameters) => {}
                 _ => {
                     let analyse =
                         |node: &Node| rupg_analyze::analyze(node, &Runtime::naming(facts, &names), &parameters);
@@ -343,6 +347,7 @@ impl Statement {
         if let Some(authority) = runtime.authority() {
             names.apply_casts(&mut query);
             column_privileges::add_excluded(&mut query, runtime);
+            privileges::add_element_casts(&mut query);
             privileges::check_schemas(&query, authorship, runtime, &*authority)?;
             row_security::apply(&mut query, runtime, names, &*authority, authorship)?;
             refusal = privileges::check(&query, names, &*authority).err();
