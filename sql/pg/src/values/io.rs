@@ -35,6 +35,11 @@ pub fn named_among(text: &str, names: &AnalyzerCatalog, facts: &SessionSnapshot)
     Ok((oid, type_mod))
 }
 
+/// Returns a `text[]` as a value of the type `anyarray`.
+pub fn as_any_array(texts: Value) -> Value {
+    any_array::wrap(oid::TEXT_ARRAY, texts)
+}
+
 /// Calls the type's input function. Fails with 22P02 or a similar code.
 pub fn input(oid: u32, type_mod: i32, text: &str, facts: &SessionSnapshot) -> Result<Value> {
     forms::input(oid, &pg15::input_text(oid, text)?, type_mod, &Runtime::for_type(facts, oid))
