@@ -53,6 +53,24 @@ ALTER TABLE counted ALTER id SET STATISTICS 5;
 SELECT mode FROM pg_locks WHERE relation = 'counted'::regclass
   AND virtualtransaction = (SELECT virtualtransaction FROM pg_locks WHERE transactionid = pg_current_xact_id()::xid);
 ROLLBACK;
+-- Every USING reads the row as it was before the statement.
+CREATE TABLE swapped (a int PRIMARY KEY, b text CHECK (b IS NOT NULL), c smallint, d text);
+CREATE TABLE swapped_heir () INHERITS (swapped);
+INSERT INTO swapped VALUES (1, 'one', 3, 'x');
+INSERT INTO swapped_heir VALUES (2, 'two', 4, 'y');
+ALTER TABLE swapped ALTER c TYPE int, ALTER a TYPE text USING b || d, ALTER b TYPE bigint USING a * 10 + c, DROP d;
+SELECT * FROM swapped ORDER BY a;
+-- CASCADE extends a change of attributes to the typed tables and their heirs.
+CREATE TYPE shape AS (a int, b text, c int);
+CREATE TABLE typed OF shape;
+CREATE TABLE typed_heir () INHERITS (typed);
+INSERT INTO typed_heir VALUES (1, 'b', 3);
+ALTER TYPE shape ADD ATTRIBUTE d date;
+ALTER TYPE shape RENAME ATTRIBUTE a TO z;
+ALTER TYPE shape ADD ATTRIBUTE d date CASCADE, ALTER ATTRIBUTE c TYPE text CASCADE, DROP ATTRIBUTE b CASCADE;
+ALTER TYPE shape RENAME ATTRIBUTE a TO z CASCADE;
+SELECT *, pg_typeof(c) FROM typed;
+\d typed
 CREATE TABLE own (a int CHECK (tableoid::regclass::text = 'own'));
 CREATE TABLE heir () INHERITS (own);
 INSERT INTO own VALUES (1);

@@ -201,7 +201,22 @@ impl ParsedStatement {
             Node::AlterTableStmt(alter) if alter.objtype == rupg_sql::nodes::ObjectType::OBJECT_TYPE => {
                 Some((table_name(alter.relation.as_deref()?).1, None))
             }
+            Node::RenameStmt(rename) if rename.renameType == rupg_sql::nodes::ObjectType::OBJECT_ATTRIBUTE => {
+                Some((table_name(rename.relation.as_deref()?).1, None))
+            }
             _ => None,
+        }
+    }
+
+    /// Returns true for an ALTER TYPE whose changes of attributes all have CASCADE.
+    pub fn alters_typed_tables(&self) -> bool {
+        let cascade = rupg_sql::nodes::DropBehavior::DROP_CASCADE;
+        match &self.node {
+            Node::AlterTableStmt(alter) => {
+                alter.cmds.iter().all(|own| matches!(own, Some(Node::AlterTableCmd(own)) if own.behavior == cascade))
+            }
+            Node::RenameStmt(rename) => rename.behavior == cascade,
+            _ => false,
         }
     }
 

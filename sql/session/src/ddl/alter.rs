@@ -27,7 +27,7 @@ use pg::{
     ddl::{AlterAction, ColumnAction, ColumnDefinition, SequenceOptions, TypeName},
 };
 use table::codec::table::alone;
-use table::expression::{Check, Expression};
+use table::expression::Expression;
 
 use super::{
     PendingDdl, action, collation,
@@ -52,6 +52,8 @@ pub struct AlterScope<'a> {
     pub facts: &'a pg::SessionSnapshot,
     /// Whether the statement says ONLY, so that it does not recurse to child tables.
     pub only: bool,
+    /// The changes of column types whose rows are still to be converted.
+    pub(super) conversions: super::conversion::Conversions,
 }
 
 impl AlterScope<'_> {
@@ -63,7 +65,7 @@ impl AlterScope<'_> {
         operation: &AlterAction,
     ) -> SqlResult<Vec<SqlError>> {
         use AlterAction as A;
-        let (&AlterScope { gateway, transaction, facts, only }, catalog) = (self, Arc::clone(&pending.catalog));
+        let (&AlterScope { gateway, transaction, facts, only, .. }, catalog) = (self, Arc::clone(&pending.catalog));
         let (place, mut notices) = (DdlScope { gateway, transaction, facts }, Vec::new());
         match operation {
             A::DropColumn { .. } | A::DropConstraint { .. } => {
@@ -365,27 +367,21 @@ impl AlterScope<'_> {
         if indexed {
             column::indexable(&new.columns[at])?;
         }
-        let converted = conversion(pending, (table, &mut new), at, using)?;
+        let converted = conversion(pending, (&self.conversions.original(table), &mut new), at, using)?;
         super::expressions::follow_type(pending, &mut new, at)?;
-        let named = |text: &String| table.read_by(text).contains(&at);
-        let computed = is_computed_from(table, &new, at);
-        let compile_checks = |new: &TableDescriptor| {
-            new.checks.iter().try_for_each(|known| Expression::check(&known.expr, new).map(drop))
+        new.checks.iter().try_for_each(|known| Expression::check(&known.expr, &new).map(drop))?;
+        let keeps_rows = using.is_none()
+            && !indexed
+            && !is_computed_from(table, &new, at)
+            && column.missing.is_none()
+            && keeps_values(from, to);
+        let source = match using.is_none() && is_binary_coercible(from, to) {
+            true => Source::Column(at),
+            false => Source::Computed(Arc::new(converted)),
         };
-        if using.is_none() && !indexed && !computed && table.columns[at].missing.is_none() && keeps_values(from, to) {
-            compile_checks(&new)?;
-            pending.put(Arc::new(new));
-            return Ok(());
-        }
-        compile_checks(&new)?;
-        let mut sources: Vec<Source> = (0..table.columns.len()).map(Source::Column).collect();
-        if using.is_some() || !is_binary_coercible(from, to) {
-            sources[at] = Source::Computed(Arc::new(converted));
-        }
-        let affected = new.checks.iter().filter(|check| !check.not_valid && named(&check.expr));
-        let checks = affected.map(|check| Check::new(&new, check)).collect();
-        let change = Rewrite { new, sources, checks };
-        rewrite(self.gateway, pending, table, change, self.transaction).await
+        self.conversions.add(table, at, source, !keeps_rows);
+        pending.put(Arc::new(new));
+        Ok(())
     }
 }
 

@@ -15,6 +15,7 @@ use pg::ddl::{AlterAction, AlterTable, ColumnAction, Constraint, Hint};
 use super::{
     PendingDdl,
     alter::{self, AlterScope},
+    conversion::Conversions,
     foreign_key, hint, inheritance,
     partition::{self, DdlScope},
     sequence,
@@ -144,15 +145,7 @@ pub async fn run(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterTab
     };
     check_class(alter, &found)?;
     match table(&pending.catalog, alter).filter(|_| found.class != Class::Index).cloned() {
-        Some(table) => {
-            let altering = AlterScope {
-                gateway: place.gateway,
-                transaction: place.transaction,
-                facts: place.facts,
-                only: alter.only,
-            };
-            run_passes(&altering, pending, &table, &alter.actions).await
-        }
+        Some(table) => run_on(place, pending, (&table, alter.only), &alter.actions).await,
         None => alter
             .actions
             .iter()
@@ -192,14 +185,17 @@ fn change_other(
     }
 }
 
-async fn run_passes(
-    altering: &AlterScope<'_>,
+/// Runs subcommands on a table, and unless `only` on its descendants. Returns notices for the client.
+pub(super) async fn run_on(
+    place: DdlScope<'_>,
     pending: &mut PendingDdl,
-    table: &Table,
+    (table, only): (&Table, bool),
     actions: &[AlterAction],
 ) -> SqlResult<Vec<SqlError>> {
+    let DdlScope { gateway, transaction, facts } = place;
+    let altering = &AlterScope { gateway, transaction, facts, only, conversions: Conversions::default() };
     let actions = &without_superseded(&pending.catalog, table, actions)?;
-    let converted = read_by_using(table, actions)?;
+    let converted = read_by_using(table, actions);
     let (mut passes, mut notices) = (BTreeMap::<Pass, VecDeque<AlterAction>>::new(), Vec::new());
     for action in actions {
         passes.entry(Pass::of(action, table, &converted)).or_default().push_back(action.clone());
@@ -225,6 +221,9 @@ async fn run_passes(
         }
         if pass != Pass::AddConstraint {
             notices.extend(change_with_children(altering, pending, &table, &action).await?);
+        }
+        if pass == Pass::AlterType && passes[&pass].is_empty() {
+            Box::pin(altering.conversions.run(gateway, pending, transaction)).await?;
         }
     }
     for action in actions {
@@ -334,19 +333,10 @@ fn without_superseded(
 }
 
 /// Returns the positions of the columns that the USING clauses of ALTER COLUMN TYPE read.
-///
-/// Fails with 0A000 if a USING clause reads a column whose type an earlier subcommand changes.
-fn read_by_using(table: &Table, actions: &[AlterAction]) -> SqlResult<Vec<usize>> {
-    let (mut read, mut retyped) = (Vec::new(), Vec::new());
-    for action in actions {
-        let AlterAction::AlterColumn(name, ColumnAction::SetType { using, .. }) = action else { continue };
-        let own = using.as_ref().map(|using| table.read_by(&using.text)).unwrap_or_default();
-        if let Some(name) = own.iter().map(|at| &table.columns[*at].name).find(|name| retyped.contains(name)) {
-            let what = format!("USING over column \"{name}\", whose type the same statement changes before,");
-            return Err(SqlError::unsupported(what).with_hint("Change the type of that column last."));
-        }
-        read.extend(own);
-        retyped.push(name);
-    }
-    Ok(read)
+fn read_by_using(table: &Table, actions: &[AlterAction]) -> Vec<usize> {
+    let read = |action: &AlterAction| match action {
+        AlterAction::AlterColumn(_, ColumnAction::SetType { using: Some(using), .. }) => table.read_by(&using.text),
+        _ => Vec::new(),
+    };
+    actions.iter().flat_map(read).collect()
 }

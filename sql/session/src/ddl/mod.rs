@@ -28,6 +28,7 @@ pub mod column;
 pub mod command_report;
 pub mod comment;
 pub mod constraint;
+mod conversion;
 pub mod create_table;
 pub mod database;
 pub mod default;

@@ -29,6 +29,8 @@ pub struct AlterStoredType {
     type_name: String,
     /// The old and the new label of RENAME VALUE.
     label: Option<[String; 2]>,
+    /// Whether each subcommand has CASCADE, which extends it to the typed tables.
+    cascade: bool,
 }
 
 /// The conversion to apply to each stored value of the type.
@@ -40,10 +42,11 @@ enum Change {
 }
 
 impl AlterStoredType {
-    /// Parses `sql`. Returns `None` unless it is an ALTER TYPE that changes the type's stored values.
+    /// Parses `sql`. Returns `None` unless it is an ALTER TYPE that changes attributes or renames a label.
     pub fn of(sql: &str) -> Option<Self> {
-        let (type_name, label) = pg::parse(sql).ok()?.pop()?.altered_type()?;
-        Some(AlterStoredType { type_name, label })
+        let parsed = pg::parse(sql).ok()?.pop()?;
+        let (type_name, label) = parsed.altered_type()?;
+        Some(AlterStoredType { type_name, label, cascade: parsed.alters_typed_tables() })
     }
 
     /// Returns the types that the statement may refer to: those of that name, in any schema, that the user owns.
@@ -55,7 +58,9 @@ impl AlterStoredType {
     /// Returns an ACCESS EXCLUSIVE lock for each table that the statement may rewrite.
     pub fn locks(&self, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
         let columns = self.types(catalog).flat_map(|known| domain::columns(catalog, known.id));
-        columns.map(|(table, _)| (table.id, Mode::AccessExclusive)).collect()
+        let typed =
+            self.types(catalog).filter(|_| self.cascade).flat_map(|known| super::typed_table::locks(catalog, known.id));
+        columns.map(|(table, _)| (table.id, Mode::AccessExclusive)).chain(typed).collect()
     }
 
     /// Rewrites the tables that store values of the altered type. Fails with 0A000 if such values are inside a range
@@ -69,6 +74,10 @@ impl AlterStoredType {
         let Some(changed) = self.types(before).find(|old| pending.catalog.object(old.id) != Some(old)) else {
             return Ok(());
         };
+        if self.label.is_none() {
+            catalog::user_types::learn(&pending.catalog);
+            super::typed_table::follow(place, pending, (before, changed), self.cascade).await?;
+        }
         let change = match &self.label {
             Some(label) => Change::Label(label.clone()),
             None => {

@@ -1,11 +1,18 @@
 //! Typed tables, whose columns are the attributes of a composite type: CREATE TABLE … OF, and ALTER TABLE … OF.
 
-use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use catalog::{
-    CatalogSnapshot, Table, TableDescriptor, analyzer_catalog,
+    CatalogSnapshot, Table, TableDescriptor,
+    access::Securable,
+    analyzer_catalog,
     annotation::{AnnotationKind, WHOLE},
     error::{SqlError, SqlResult, SqlState},
+    table_locks::Mode,
 };
 use pg::{
     ObjectKind,
@@ -13,7 +20,7 @@ use pg::{
     oids::object_of,
 };
 
-use super::{PendingDdl, foreign_key, type_name};
+use super::{PendingDdl, alter_table, foreign_key, partition::DdlScope, type_name};
 
 fn wrong_kind<T>(message: impl Into<String>) -> SqlResult<T> {
     Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message.into()))
@@ -116,6 +123,87 @@ pub(super) fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: 
         AlterAction::Inherit(_) | AlterAction::NoInherit(_) => "cannot change inheritance of typed table",
         _ => return Ok(()),
     })
+}
+
+/// Returns the tables of the composite type with this object id.
+fn tables_of(catalog: &CatalogSnapshot, type_id: u32) -> Vec<Table> {
+    catalog.tables().filter(|table| table.family.of_type().and_then(object_of) == Some(type_id)).cloned().collect()
+}
+
+/// Returns the locks that a change of the attributes of a type needs on its tables and their descendants.
+pub(super) fn locks(catalog: &CatalogSnapshot, type_id: u32) -> Vec<(u32, Mode)> {
+    let own =
+        tables_of(catalog, type_id).into_iter().filter(|table| catalog.check_owner(&Securable::table(table)).is_ok());
+    own.flat_map(|table| catalog.descendants(table.id)).map(|table| (table.id, Mode::AccessExclusive)).collect()
+}
+
+/// After ALTER TYPE has changed the attributes of `old`, changes the columns of its tables alike. Fails with 2BP01 if
+/// there are any and the statement lacks CASCADE.
+pub(super) async fn follow(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    (before, old): (&CatalogSnapshot, &catalog::Object),
+    cascade: bool,
+) -> SqlResult<()> {
+    let tables = tables_of(&pending.catalog, old.id);
+    if tables.is_empty() {
+        return Ok(());
+    }
+    if !cascade {
+        let message = format!("cannot alter type \"{}\" because it is the type of a typed table", old.name);
+        return Err(
+            SqlError::new(SqlState("2BP01"), message).with_hint("Use ALTER ... CASCADE to alter the typed tables too.")
+        );
+    }
+    let actions = changes([before, &pending.catalog], old.id)?;
+    for table in tables {
+        pending.catalog.check_owner(&Securable::table(&table))?;
+        // A table refuses changes of its columns while it has a type.
+        let of_type = table.family.of_type().map(|oid| oid.to_string());
+        let untyped = with_type(pending, &table, None);
+        Box::pin(alter_table::run_on(place, pending, (&untyped, false), &actions)).await?;
+        with_type(pending, &table, of_type);
+    }
+    Ok(())
+}
+
+fn with_type(pending: &mut PendingDdl, table: &Table, oid: Option<String>) -> Table {
+    let mut new = foreign_key::next(pending.catalog.by_id(table.id).unwrap_or(table));
+    new.annotate(AnnotationKind::OfType, WHOLE, oid);
+    let new = Arc::new(new);
+    pending.put(Arc::clone(&new));
+    new
+}
+
+/// Returns the subcommands of ALTER TABLE that match the difference between two versions of a composite type.
+fn changes(versions: [&CatalogSnapshot; 2], type_id: u32) -> SqlResult<Vec<AlterAction>> {
+    let [old, new] = versions.map(|catalog| -> SqlResult<BTreeMap<_, _>> {
+        let names = analyzer_catalog::about(type_id, catalog)?;
+        let numbers = names.attributes(type_id).into_iter().map(|(number, _)| number);
+        Ok(numbers.zip(names.attribute_definitions(type_id)?).collect())
+    });
+    let (old, new) = (old?, new?);
+    let dropped = old.iter().filter(|(number, _)| !new.contains_key(*number));
+    let mut actions = Vec::from_iter(dropped.map(|(_, (name, ..))| AlterAction::DropColumn {
+        name: name.clone(),
+        if_exists: false,
+        cascade: true,
+    }));
+    for (number, (name, oid, type_mod)) in new {
+        let type_name = TypeName::Resolved(oid, type_mod);
+        actions.push(match old.get(&number) {
+            None => {
+                let column = ColumnDefinition { name, type_name: Some(type_name), ..ColumnDefinition::default() };
+                AlterAction::AddColumn { column, constraints: Vec::new(), if_not_exists: false }
+            }
+            Some((was, ..)) if *was != name => AlterAction::RenameColumn { old: was.clone(), new: name },
+            Some((_, was, modifier)) if (*was, *modifier) == (oid, type_mod) => continue,
+            Some(_) => {
+                AlterAction::AlterColumn(name, ColumnAction::SetType { type_name, collation: None, using: None })
+            }
+        });
+    }
+    Ok(actions)
 }
 
 /// Fails with 0A000 if a statement has changed the attributes of a type so that they differ from the columns of a table
