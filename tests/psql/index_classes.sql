@@ -57,3 +57,4 @@ SELECT pg_get_indexdef(indexrelid), indisprimary, indkey, pg_get_constraintdef(c
 FROM pg_index LEFT JOIN pg_constraint c ON conindid = indexrelid WHERE indrelid = 'pg_class'::regclass ORDER BY 1;
 SELECT count(DISTINCT ctid) = count(*) FROM pg_am;
 SELECT format_type(typarray, NULL), typtype FROM pg_type WHERE typname IN ('pg_roles', 'yes_or_no') ORDER BY 1;
+SELECT fktable, fkcols, pktable, pkcols, is_array, is_opt FROM pg_get_catalog_foreign_keys() WHERE fktable = 'pg_index'::regclass;

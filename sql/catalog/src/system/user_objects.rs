@@ -42,7 +42,7 @@ pub static BUILTIN_DESCRIPTIONS: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     // Skip the comments on functions newer than PostgreSQL 15. Also skip those on schemas and on PL/pgSQL, because
     // `descriptions` supplies them.
     let is_ours = |row: &Vec<Value>| match row[1] {
-        Value::Oid(PG_PROC) => matches!(row[0], Value::Oid(oid) if pg::pg15::later_function(oid)),
+        Value::Oid(PG_PROC) => matches!(row[0], Value::Oid(oid) if !pg::pg15::is_listed_function(oid)),
         Value::Oid(class) => matches!(class, PG_NAMESPACE | PG_LANGUAGE | PG_EXTENSION),
         _ => true,
     };

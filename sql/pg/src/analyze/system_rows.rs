@@ -9,7 +9,7 @@ use rupg_types::{ArrayDim, Value};
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     catalog::types,
-    compat::pg15::{later_function, later_type},
+    compat::pg15::{is_listed_function, later_function, later_type},
     extensions::{
         base_type,
         base_type::members::{self, TypeCast, TypeOperator},
@@ -103,7 +103,7 @@ pub fn of(names: &Arc<AnalyzerCatalog>, table: &str, columns: &[(&str, u32)], of
             return false;
         }
         match table {
-            "pg_proc" => !later_function(oid),
+            "pg_proc" => is_listed_function(oid),
             "pg_type" => {
                 for ((name, _), value) in columns.iter().zip(row) {
                     if let Some(shown) = base_type::catalog::shown(oid, name, names.catalog()) {

@@ -42,6 +42,12 @@ pub fn later_type(oid: u32) -> bool {
     LATER_TYPES.binary_search(&oid).is_ok()
 }
 
+/// Returns true if `pg_proc` lists a built-in function: PostgreSQL 15 has it, or `sum` or `avg` of intervals uses it.
+pub fn is_listed_function(oid: u32) -> bool {
+    const INTERVAL_SUPPORT: [u32; 3] = [1843, 3549, 6326];
+    !later_function(oid) || INTERVAL_SUPPORT.contains(&oid)
+}
+
 /// Returns true if the function was added after PostgreSQL 15.
 pub fn later_function(oid: u32) -> bool {
     LATER_FUNCTIONS.binary_search(&oid).is_ok()

@@ -1,6 +1,7 @@
 //! The built-in functions that FlareDB implements itself, and the interface from functions to the session.
 
 pub mod call_scope;
+mod catalog_keys;
 pub mod check_table;
 pub(crate) mod collations;
 pub(crate) mod column_size;

@@ -164,6 +164,7 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (1618, Implementation::Pg15(pg15::check_finite)),
     (1624, Implementation::Pg15(pg15::check_finite)),
     (super::statistics::MCV_LIST_ITEMS, Implementation::Set(super::statistics::mcv_list_items)),
+    (super::catalog_keys::OID, Implementation::Set(|_| Ok(super::catalog_keys::rows()))),
     (3082, Implementation::Set(|_| Ok(extensions::available()))),
     (nested_domains::CHECK_FUNCTION, Implementation::Called(nested_domains::check)),
     (3035, Implementation::SessionSet(super::host::listening_channels)),
