@@ -83,6 +83,8 @@ pub enum Planted {
     /// Injected store bug: the leader accepts a write based on a follower read without checking that the read was
     /// current.
     TrustSpeculativeRead,
+    /// Injected client bug: a transaction reads from followers after it has bulk-loaded keys at its own snapshot.
+    FollowerAfterLoad,
 }
 
 /// The deliberate bug that a test has injected into a client or a store, if any.

@@ -17,7 +17,7 @@ use std::time::Duration;
 use proto::{StoreId, Timestamp, wire::kv_request::Body};
 
 use super::{Client, Route, Txn, route::Deadline};
-use crate::{Error, Reply};
+use crate::{Error, Reply, planted::Planted};
 
 /// The replicas that a transaction reads from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,11 +44,17 @@ impl Txn {
     /// writes and bulk-loaded keys, because both can be stored below a timestamp that was published before.
     pub(super) fn read_source(&self) -> ReadSource {
         match self.inner.from {
-            ReadSource::Leader if self.is_repeating && self.substitute.is_none() && !self.has_spilled() => {
+            ReadSource::Leader if self.is_repeating && self.substitute.is_none() && !self.has_stored_writes() => {
                 ReadSource::Repeated
             }
             from => from,
         }
+    }
+
+    fn has_stored_writes(&self) -> bool {
+        let state = self.inner.state.lock();
+        let ignores_loads = self.inner.client.inner.config.plant.has(Planted::FollowerAfterLoad);
+        state.spilled.is_some() || (state.has_loaded && !ignores_loads)
     }
 }
 

@@ -12,7 +12,7 @@ use proto::{
 use crate::{Error, SortedRun, SortedRunBuilder, error::KeyErrorClass};
 
 use super::{
-    Client, Route, ScanOptions,
+    Client, Route, ScanOptions, Txn,
     backoff::Backoff,
     commit::MAX_REQUEST_BYTES,
     follower_read::ReadSource,
@@ -28,10 +28,19 @@ const REQUEST_BYTES: usize = 6 << 20;
 /// The pause between two requests that ask whether a graph of a vector index is built.
 const GRAPH_POLL: Duration = Duration::from_millis(20);
 
+impl Txn {
+    /// Bulk-loads `run` at this transaction's snapshot `ts`, so that the transaction can read the rows at once; see
+    /// [`Client::load`]. From then on it reads only from leaders: a follower may already serve `ts` without the rows.
+    pub async fn load_at(&self, ts: Timestamp, run: SortedRun) -> Result<(), Error> {
+        self.inner.state.lock().has_loaded = true;
+        self.inner.client.load(ts, run, false).await
+    }
+}
+
 impl Client {
     /// Bulk-loads the sorted rows `run` as versions at `ts`, which must be the start timestamp of an open transaction
-    /// of this client. Once this has completed, reads at `ts` or later see all rows. If the load fails or is dropped,
-    /// the rows already written stay.
+    /// of this client. Once this has completed, leaders show all rows at `ts` or later, and followers at timestamps
+    /// that PD issues afterwards. If the load fails or is dropped, the rows already written stay.
     ///
     /// With `distinct`, fails with [`Error::AlreadyExists`] if a key already has a value that was not written at `ts`.
     /// Two loads with `distinct` must not write the same range concurrently.

@@ -179,6 +179,8 @@ pub(crate) struct State {
     pub(crate) guard_spills: bool,
     /// Set once the transaction has spilled, that is, sent writes to the stores before its commit.
     pub(crate) spilled: Option<SpillState>,
+    /// Whether the transaction has bulk-loaded keys below its own snapshot; see [`Txn::load_at`].
+    pub(crate) has_loaded: bool,
     /// The read set, while a serializable transaction is open.
     pub(crate) reads: Option<Box<TrackedReads>>,
     pub(crate) reinserted: Reinsertions,

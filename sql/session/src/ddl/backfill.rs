@@ -100,7 +100,7 @@ pub async fn load_at(
         return Ok(false);
     }
     gateway.note_garbage(Garbage::Index(table.storage_id, index.descriptor.id)).await?;
-    Ok(gateway.client().load(snapshot, now, false).await.map(|()| true)?)
+    Ok(older.load_at(snapshot, now).await.map(|()| true)?)
 }
 
 /// A table scan that turns rows into index entries.
