@@ -85,6 +85,11 @@ pub enum Planted {
     TrustSpeculativeRead,
     /// Injected client bug: a transaction reads from followers after it has bulk-loaded keys at its own snapshot.
     FollowerAfterLoad,
+    /// Injected store bug: a follower's row cache answers at a timestamp that the replica has not caught up with.
+    CachedAboveResolvedTs,
+    /// Injected store bug: a leader's row cache answers its own gateway without raising `max_ts`, and without regard
+    /// to writes in flight.
+    CachedWithoutMaxTs,
 }
 
 /// The deliberate bug that a test has injected into a client or a store, if any.

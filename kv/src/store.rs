@@ -31,6 +31,8 @@ pub trait RegionStore: Send + Sync + 'static {
     /// Returns a snapshot for a follower read at `at`, from this store's replica. Returns `None` unless the replica is
     /// known to have all commits up to `at`.
     fn past_snapshot(&self, target: &Target, at: Timestamp) -> Option<RegionSnapshot>;
+    /// Returns the region if this store's replica is known to have all commits up to `at` now. Takes no snapshot.
+    fn past_region(&self, target: &Target, at: Timestamp) -> Option<Arc<Region>>;
     /// Returns the regions that this store leads and that are not hibernating.
     fn led_awake(&self) -> Vec<Arc<Region>>;
     /// Allows follower reads at `ts` in `regions`, on each replica that has caught up with this leader's current
@@ -91,6 +93,9 @@ impl RegionStore for StoreHandle {
     }
     fn past_snapshot(&self, target: &Target, at: Timestamp) -> Option<RegionSnapshot> {
         StoreHandle::past_snapshot(self, target, at)
+    }
+    fn past_region(&self, target: &Target, at: Timestamp) -> Option<Arc<Region>> {
+        StoreHandle::past_region(self, target, at)
     }
     fn led_awake(&self) -> Vec<Arc<Region>> {
         StoreHandle::led_awake(self)

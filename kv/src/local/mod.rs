@@ -208,6 +208,10 @@ impl RegionStore for LocalStore {
         None
     }
 
+    fn past_region(&self, _target: &Target, _at: Timestamp) -> Option<Arc<Region>> {
+        None
+    }
+
     fn led_awake(&self) -> Vec<Arc<Region>> {
         Vec::new()
     }

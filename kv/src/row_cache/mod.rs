@@ -18,7 +18,7 @@
 //! pruned tombstones and a batch that is being written.
 //!
 //! - That batch is not acknowledged yet, and its latches and in-memory locks are still held. So no request is required
-//!   to see it.
+//!   to see it. On a follower it does not count as applied yet, so no resolved timestamp depends on it.
 //! - The cache is not a snapshot. It serves a key's read completely or not at all, so each key is read at one instant.
 //! - Before a segment is loaded from a snapshot, the cache starts to watch for writes. The segment is cut off at the
 //!   first key written meanwhile.

@@ -106,7 +106,7 @@ fn drain(caches: &Caches, store: &dyn RegionStore) {
     while let Some(miss) = next() {
         caches.rebalance();
         let region = match miss.is_follower {
-            true => miss.snapshot(store).map(|snapshot| snapshot.region),
+            true => store.past_region(&miss.target, Timestamp::ZERO),
             false => store.leased(&miss.target),
         };
         if let Some(region) = region {

@@ -4,17 +4,23 @@
 //! gives up, and the client sends an ordinary request.
 //!
 //! A follower may use the cache because the cache follows every write of the engine before that counts as applied.
+//! The cache may be ahead of the read's timestamp. It then has a lock or a newer version of a changed key, and does not
+//! answer for that key.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
 
 use bytes::Bytes;
-use proto::{KeyRange, Region};
+use proto::{KeyRange, Region, Timestamp};
 
 use super::{Service, cache_fill::MISSES_OF_A_REQUEST};
 use crate::{
     CachedPage, CachedRead, PackedRows,
     concurrency::{ConcurrencyManager, InFlight},
     packed,
+    planted::Planted,
     row_cache::{SHORT_SCAN_ROWS, ScanStop},
 };
 
@@ -22,6 +28,17 @@ use crate::{
 const PAGE_BYTES: usize = 256 << 10;
 /// The initial capacity of a page's buffer: a few dozen index entries.
 const FIRST_BYTES: usize = 1024;
+
+/// Counts the reads that the row cache has answered without a request, since the store started.
+#[derive(Debug, Default)]
+pub struct CachedReadCounts {
+    /// Reads by keys and scans, in regions that this store leads.
+    pub leader_reads: AtomicU64,
+    /// Reads by keys, as a follower.
+    pub follower_gets: AtomicU64,
+    /// Scans, as a follower.
+    pub follower_scans: AtomicU64,
+}
 
 impl Service {
     /// Returns the values of `keys` in their order, or `None` unless the row cache knows them all.
@@ -43,7 +60,7 @@ impl Service {
             return None;
         }
         drop(cache);
-        values.filter(|_| self.end_cached(read))
+        values.filter(|_| self.end_cached(read, &self.cached_reads().follower_gets))
     }
 
     /// Returns up to `limit` rows from the start of `span`, or from its end if `reverse`. Returns `None` unless the row
@@ -80,7 +97,12 @@ impl Service {
                 ScanStop::Unknown(_) | ScanStop::Gap => return None,
             }
         }
-        self.end_cached(read).then(|| (PackedRows::new(buffer, rows), rest))
+        self.end_cached(read, &self.cached_reads().follower_scans).then(|| (PackedRows::new(buffer, rows), rest))
+    }
+
+    /// Returns the counters of the reads that the row cache has answered without a request.
+    pub fn cached_reads(&self) -> &CachedReadCounts {
+        &self.inner.caches.cached_reads
     }
 
     /// Returns the region if this store has every write of it that is visible at the read's timestamp, and no further
@@ -91,25 +113,40 @@ impl Service {
         in_flight: impl FnOnce(&ConcurrencyManager) -> Option<InFlight>,
     ) -> Option<Arc<Region>> {
         let inner = &*self.inner;
-        if read.is_follower {
-            return inner.store.past_snapshot(&read.target, read.ts).map(|snapshot| snapshot.region);
-        }
-        if !inner.pd_time.is_plausible(read.ts) {
+        // In a request, timestamp zero asks for the newest version, which is ordered with writes in another way.
+        if read.ts == Timestamp::ZERO {
             return None;
         }
-        inner.concurrency.raise(read.ts);
-        if in_flight(&inner.concurrency).is_some() {
-            return None;
+        if !read.is_follower && !inner.plant.has(Planted::CachedWithoutMaxTs) {
+            if !inner.pd_time.is_plausible(read.ts) {
+                return None;
+            }
+            inner.concurrency.raise(read.ts);
+            if in_flight(&inner.concurrency).is_some() {
+                return None;
+            }
         }
-        inner.store.leased(&read.target)
+        self.readable_region(read)
     }
 
-    /// Returns whether garbage collection cannot have removed a version that the finished read had to see.
-    fn end_cached(&self, read: CachedRead) -> bool {
-        let is_valid = self.inner.safe_point.accepts(read.ts);
-        if is_valid && read.is_follower {
+    /// Returns the region if this store holds its lease, or, as a follower, has caught up with the read's timestamp.
+    fn readable_region(&self, read: CachedRead) -> Option<Arc<Region>> {
+        let inner = &*self.inner;
+        let at = if inner.plant.has(Planted::CachedAboveResolvedTs) { Timestamp::ZERO } else { read.ts };
+        if read.is_follower { inner.store.past_region(&read.target, at) } else { inner.store.leased(&read.target) }
+    }
+
+    /// Returns whether a finished read is valid: the replica can still serve it, and garbage collection cannot have
+    /// removed a version that it had to see. Counts a follower's valid read in `follower_count`.
+    fn end_cached(&self, read: CachedRead, follower_count: &AtomicU64) -> bool {
+        if self.readable_region(read).is_none() || !self.inner.safe_point.accepts(read.ts) {
+            return false;
+        }
+        let count = if read.is_follower { follower_count } else { &self.cached_reads().leader_reads };
+        count.fetch_add(1, Ordering::Relaxed);
+        if read.is_follower {
             self.inner.past.served.fetch_add(1, Ordering::Relaxed);
         }
-        is_valid
+        true
     }
 }

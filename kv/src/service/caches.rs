@@ -11,7 +11,7 @@ use raftstore::{
 };
 use smallvec::SmallVec;
 
-use super::{Call, cache_fill::FillQueue};
+use super::{Call, cache_fill::FillQueue, cached_read::CachedReadCounts};
 use crate::{
     VectorGraph,
     blocks::BlockCache,
@@ -42,6 +42,7 @@ pub(super) struct Caches {
     pub(super) graphs: Mutex<GraphCache<SharedGraph>>,
     pub(super) rows: RwLock<RowCache>,
     pub(super) fills: Mutex<FillQueue>,
+    pub(super) cached_reads: CachedReadCounts,
     pub(super) tickets: Mutex<TicketTable>,
 }
 

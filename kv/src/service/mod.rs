@@ -76,6 +76,7 @@ use crate::{
     row_locks::{LockScope, WaitEdge},
 };
 
+pub use cached_read::CachedReadCounts;
 use caches::Caches;
 use callers::{Caller, Callers};
 pub use follower_read::FollowerReads;

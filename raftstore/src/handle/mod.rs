@@ -178,14 +178,7 @@ impl StoreHandle {
         let replica = self.shared.replicas.get(target.region)?;
         let before = replica.view();
         let config = &self.shared.config;
-        let stands = |view: &ReplicaView| {
-            view.region.epoch == target.epoch
-                && (!view.merging || config.has(Planted::ResolveMerging))
-                && (view.restorations.is_multiple_of(2) || config.has(Planted::ReadRestoring))
-        };
-        let (reached, latest) = replica.resolved();
-        let up_to = if config.has(Planted::ReadUnapplied) { latest } else { reached };
-        if !stands(&before) || up_to.is_none_or(|up_to| up_to < at) {
+        if !is_readable(config, &before, target) || !has_resolved(config, &replica, at) {
             return None;
         }
         let applied = replica.applied();
@@ -195,8 +188,19 @@ impl StoreHandle {
         let here = self.shared.replicas.get(target.region).is_some_and(|now| Arc::ptr_eq(&now, &replica));
         let after = replica.view();
         let unchanged = after.restorations == before.restorations || config.has(Planted::ReadRestoring);
-        let stood = here && stands(&after) && unchanged;
+        let stood = here && is_readable(config, &after, target) && unchanged;
         stood.then(|| RegionSnapshot { engine, region: before.region.clone(), term: before.term, applied })
+    }
+
+    /// Returns the region's metadata if the local engine now has every write of it that is visible at `at`. Like
+    /// [`StoreHandle::past_snapshot`], for a read of a cache, which must call it before and after it reads.
+    pub fn past_region(&self, target: &Target, at: Timestamp) -> Option<Arc<Region>> {
+        let config = &self.shared.config;
+        let look = |replica: &ReplicaShared| {
+            let view = replica.view();
+            (is_readable(config, &view, target) && has_resolved(config, replica, at)).then(|| view.region.clone())
+        };
+        self.shared.replicas.with(target.region, look)?
     }
 
     /// Returns the regions that this store leads and that are not hibernating. PD's own region is left out.
@@ -537,6 +541,20 @@ fn not_taken(reason: InboxRejection, region: RegionId) -> RegionError {
         InboxRejection::Full => RegionError::server_busy("the store's inbox", BUSY_BACKOFF_MS),
         InboxRejection::Closed => RegionError::region_not_found(region),
     }
+}
+
+/// Returns whether a replica has the target's epoch, and is neither being merged nor installing a snapshot.
+fn is_readable(config: &StoreConfig, view: &ReplicaView, target: &Target) -> bool {
+    view.region.epoch == target.epoch
+        && (!view.merging || config.has(Planted::ResolveMerging))
+        && (view.restorations.is_multiple_of(2) || config.has(Planted::ReadRestoring))
+}
+
+/// Returns whether a replica is known to have applied every write that is visible at `at`.
+fn has_resolved(config: &StoreConfig, replica: &ReplicaShared, at: Timestamp) -> bool {
+    let (reached, latest) = replica.resolved();
+    let up_to = if config.has(Planted::ReadUnapplied) { latest } else { reached };
+    up_to.is_some_and(|up_to| at <= up_to)
 }
 
 /// Checks that this replica leads the target region in the expected term and epoch, and is not being merged.
