@@ -35,7 +35,8 @@ use raftstore::{
 };
 
 use crate::{
-    Client, ClientConfig, Clock, Pd, PdError, RegionStore, Reply, Rpc, RpcError, Service, Spawn, StoreScan,
+    CachedPage, CachedRead, Client, ClientConfig, Clock, Pd, PdError, RegionStore, Reply, Rpc, RpcError, Service,
+    Spawn, StoreScan,
     deadlock::{Deadlock, Detector},
     row_locks::WaitEdge,
 };
@@ -254,6 +255,14 @@ impl Rpc for LocalRpc {
     fn local_store(&self) -> Option<StoreId> {
         Some(STORE)
     }
+
+    fn get_cached(&self, read: CachedRead, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
+        self.service.get_cached(read, keys)
+    }
+
+    fn scan_cached(&self, read: CachedRead, span: &KeyRange, limit: usize, reverse: bool) -> Option<CachedPage> {
+        self.service.scan_cached(read, span, limit, reverse)
+    }
 }
 
 /// Tokio's clock.
@@ -465,6 +474,8 @@ impl Pd for LocalPd {
     }
 }
 
+#[cfg(test)]
+mod cached_reads;
 #[cfg(test)]
 mod chaos;
 #[cfg(test)]

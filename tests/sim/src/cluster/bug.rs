@@ -125,6 +125,12 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::CachedFromTheFuture),
     #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::CachedAboveResolvedTs),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::CachedWithoutMaxTs),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::FollowerAfterLoad),
+    #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::SkipLeaderFloor),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::TrustSpeculativeRead),

@@ -338,20 +338,30 @@ impl<T: Application> NodeRpc for SimRpc<T> {
 /// How often a node's counters of GC work and of historical reads are sampled.
 const COUNT_EVERY: Duration = Duration::from_secs(1);
 
-/// Spawns a task that adds the node's counters of garbage collection and of historical reads to the coverage report.
+/// Spawns a task that adds the node's counters of garbage collection and of local reads to the coverage report.
 fn count_collected(world: &World, node: &Arc<Node>, owner: Owner) {
     let Some(counts) = node.gc_counts() else { return };
     let (world, counted, node) = (world.clone(), world.clone(), Arc::downgrade(node));
     counted.spawn(owner, async move {
-        let mut before = [0; 4];
+        let mut before = [0; 7];
         loop {
             world.sleep(owner, COUNT_EVERY).await;
             let Some(node) = node.upgrade() else { return };
-            let Some(past) = node.past_reads() else { return };
-            let now = [&counts.records, &past.served, &past.behind, &past.locked].map(|n| n.load(Ordering::Relaxed));
-            let what = ["versions collected", "past reads served", "past reads too early", "past reads at locks"];
-            (0..4).for_each(|i| world.count(what[i], now[i] - before[i]));
-            before = now;
+            let Some(service) = node.kv_service() else { return };
+            let (past, cached) = (service.past_reads(), service.cached_reads());
+            let counters = [
+                ("versions collected", &counts.records),
+                ("past reads served", &past.served),
+                ("past reads too early", &past.behind),
+                ("past reads at locks", &past.locked),
+                ("cached reads at leaders", &cached.leader_reads),
+                ("cached gets at followers", &cached.follower_gets),
+                ("cached scans at followers", &cached.follower_scans),
+            ];
+            for ((what, counter), before) in counters.into_iter().zip(&mut before) {
+                let now = counter.load(Ordering::Relaxed);
+                world.count(what, now - std::mem::replace(before, now));
+            }
         }
     });
 }

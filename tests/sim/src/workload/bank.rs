@@ -11,7 +11,7 @@ use proto::{KeyRange, keyspace};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-use super::{SessionEnvironment, Workload};
+use super::{SessionEnvironment, Workload, cached_reads};
 use crate::{
     check::{
         counter::{
@@ -306,13 +306,14 @@ pub(super) fn failed<T>(error: &kv::Error) -> Outcome<T> {
 pub(super) async fn balances(txn: &kv::Txn, first: u64, pause: Pause) -> Result<BTreeMap<u64, u64>, kv::Error> {
     let mut balances = BTreeMap::new();
     let mut pause = Some(pause);
+    let txn = cached_reads::sometimes_repeating(txn).unwrap_or_else(|| txn.clone());
     for account in (0..ACCOUNTS).map(|i| (first + i) % ACCOUNTS) {
         if balances.len() as u64 > ACCOUNTS / 2
             && let Some(pause) = pause.take()
         {
             pause.await;
         }
-        if let Some(value) = txn.get(&account_key(account)).await? {
+        if let Some(value) = cached_reads::get(&txn, account_key(account)).await? {
             balances.insert(account, balance(Some(value)));
         }
     }
@@ -364,6 +365,11 @@ pub(super) fn record_key(id: u64, from: u64) -> Bytes {
     key(from, 2, id)
 }
 
+/// Returns the key of a bulk-loaded row.
+pub(super) fn loaded_key(id: u64) -> Bytes {
+    key(id, 4, id)
+}
+
 /// Returns the key under which a counter is stored while it has this `value`. Each increment deletes the old key and
 /// writes a new one, which exercises the garbage collection of deleted keys.
 pub(super) fn counter_key(counter: u64, value: u64) -> Bytes {
@@ -374,6 +380,11 @@ pub(super) fn counter_key(counter: u64, value: u64) -> Bytes {
 /// lower value is returned, so that the checker fails.
 pub(super) async fn counted(txn: &kv::Txn, counter: u64) -> Result<Option<u64>, kv::Error> {
     let range = index_range(counter, 3);
+    if let Some(txn) = cached_reads::sometimes_repeating(txn) {
+        // The first scan asks the leader to publish the snapshot, so that a follower can answer the second.
+        cached_reads::scan(&txn, range.clone()).await?;
+        return Ok(cached_reads::scan(&txn, range).await?.into_iter().map(|(_, value)| balance(Some(value))).min());
+    }
     let mut scan = txn.scan(kv::ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
     let mut lowest = None;
     while let Some(page) = scan.next_page().await? {

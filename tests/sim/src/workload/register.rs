@@ -13,7 +13,7 @@ use proto::keyspace;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-use super::{SessionEnvironment, Workload};
+use super::{SessionEnvironment, Workload, cached_reads};
 use crate::runtime::World;
 
 /// The number of registers; small, so that they are contended.
@@ -186,7 +186,7 @@ impl Registers for kv::Client {
         let key = register_key(register);
         let value = match way {
             ReadMethod::Latest => self.get_latest(&key).await,
-            ReadMethod::Snapshot => self.begin().await.ok()?.get(&key).await,
+            ReadMethod::Snapshot => read_in_snapshot(self, key).await,
         };
         value.ok().map(|value| value.map_or(0, |v| decode(&v)))
     }
@@ -207,6 +207,15 @@ impl Registers for kv::Client {
         }
         true
     }
+}
+
+/// Reads `key` in a new snapshot. Half of these reads are made twice, because the first asks the leader to publish the
+/// snapshot, and the node's own follower can then answer the second. Different answers give a value never written.
+async fn read_in_snapshot(client: &kv::Client, key: Bytes) -> Result<Option<Bytes>, kv::Error> {
+    let txn = client.begin().await?;
+    let Some(txn) = cached_reads::sometimes_repeating(&txn) else { return txn.get(&key).await };
+    let first = cached_reads::get(&txn, key.clone()).await?;
+    Ok(if cached_reads::get(&txn, key).await? == first { first } else { Some(Bytes::new()) })
 }
 
 fn decode(value: &[u8]) -> u64 {

@@ -2,7 +2,8 @@
 //! moves, sessions on all nodes repeatedly read the same past timestamps, from the nearest replica or from leaders.
 //!
 //! Each read must have the right sum, contain the transfers acknowledged before its timestamp, and agree with all other
-//! reads at that timestamp.
+//! reads at that timestamp. Some reads try the row cache of their own node first, and some transactions bulk-load a row
+//! at a snapshot that their follower already serves.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -22,6 +23,7 @@ use super::{
     bank::{
         ACCOUNTS, Accounts, INITIAL, Outcome, TABLES, {self},
     },
+    cached_reads,
 };
 use crate::{
     check::ledger::{
@@ -69,6 +71,7 @@ struct PastSnapshot {
 struct WorkloadState {
     stopped: bool,
     next_transfer: u64,
+    next_load: u64,
     /// The id and payer of each acknowledged transfer.
     acknowledged: Vec<(u64, u64)>,
     moments: VecDeque<PastSnapshot>,
@@ -78,12 +81,15 @@ struct WorkloadState {
 #[derive(Default)]
 pub struct StaleReadWorkload(Mutex<WorkloadState>);
 
-/// How a session reads all accounts: one request per account, one batch request, or a range scan.
+/// How a session reads all accounts: one request per account, one batch request, or a range scan. The last two ask
+/// the row cache of the session's node first, table by table.
 #[derive(Clone, Copy, Debug)]
 enum ReadMethod {
     OneByOne,
     Together,
     Scan,
+    CachedKeys,
+    CachedSpans,
 }
 
 async fn look(txn: &kv::Txn, way: ReadMethod) -> Result<BTreeMap<u64, u64>, kv::Error> {
@@ -113,6 +119,20 @@ async fn look(txn: &kv::Txn, way: ReadMethod) -> Result<BTreeMap<u64, u64>, kv::
                 }
             }
         }
+        ReadMethod::CachedKeys => {
+            for table in 0..TABLES {
+                let accounts = (table..ACCOUNTS).step_by(TABLES as usize);
+                let keys: Vec<Bytes> = accounts.clone().map(bank::account_key).collect();
+                let values = accounts.zip(cached_reads::get_many(txn, &keys).await?);
+                seen.extend(values.filter_map(|(account, value)| Some((account, bank::balance(Some(value?))))));
+            }
+        }
+        ReadMethod::CachedSpans => {
+            for table in 0..TABLES {
+                let rows = cached_reads::scan(txn, bank::index_range(table, 1)).await?;
+                seen.extend(rows.into_iter().map(|(key, value)| (bank::record_id(&key), bank::balance(Some(value)))));
+            }
+        }
     }
     Ok(seen)
 }
@@ -138,6 +158,29 @@ impl StaleReadWorkload {
         }
     }
 
+    /// Bulk-loads a row at a transaction's snapshot, as CREATE INDEX does, and checks that the transaction sees it.
+    async fn load(&self, client: &kv::Client, seat: &SessionEnvironment) {
+        let id = {
+            let mut notes = self.0.lock();
+            notes.next_load += 1;
+            notes.next_load
+        };
+        let key = bank::loaded_key(id);
+        let loaded = async {
+            let txn = client.begin().await?.repeating();
+            cached_reads::get(&txn, key.clone()).await?;
+            let mut rows = kv::SortedRunBuilder::default();
+            rows.push(&key, &bank::number(id));
+            txn.load_at(txn.start_ts(), rows.sort()?).await?;
+            cached_reads::get(&txn, key.clone()).await
+        };
+        match loaded.await {
+            Ok(Some(_)) => seat.world.count("rows loaded at a snapshot", 1),
+            Ok(None) => seat.world.fail(format!("row {id} is missing in the transaction that has loaded it")),
+            Err(_) => {}
+        }
+    }
+
     /// Takes a current timestamp and records it for later reads.
     async fn take_moment(&self, client: &kv::Client, seat: &SessionEnvironment) {
         let (acknowledged, taken) = (self.0.lock().acknowledged.len(), seat.world.now());
@@ -160,9 +203,13 @@ impl StaleReadWorkload {
 
     async fn look_back(&self, client: &kv::Client, seat: &mut SessionEnvironment) {
         let Some((moment, sought)) = self.pick(seat) else { return };
-        let near = seat.rng.random_bool(0.8);
+        let is_cached = seat.rng.random_bool(0.3);
+        let near = !is_cached && seat.rng.random_bool(0.8);
         let txn = if near { client.begin_near(moment.ts) } else { client.begin_at(moment.ts) };
-        let way = [ReadMethod::OneByOne, ReadMethod::Together, ReadMethod::Scan][seat.rng.random_range(0..3)];
+        let (txn, way) = match is_cached {
+            true => (txn.repeating(), [ReadMethod::CachedKeys, ReadMethod::CachedSpans][seat.rng.random_range(0..2)]),
+            false => (txn, [ReadMethod::OneByOne, ReadMethod::Together, ReadMethod::Scan][seat.rng.random_range(0..3)]),
+        };
         let looked = async {
             let seen = look(&txn, way).await?;
             let keys: Vec<Bytes> = sought.iter().map(|(id, from)| bank::record_key(*id, *from)).collect();
@@ -173,7 +220,11 @@ impl StaleReadWorkload {
             Err(kv::Error::SnapshotTooOld { .. }) => return seat.world.count("moments too old", 1),
             Err(_) => return seat.world.count("looks without an answer", 1),
         };
-        seat.world.count(if near { "looks at the past nearby" } else { "looks at the past at leaders" }, 1);
+        match (is_cached, near) {
+            (true, _) => seat.world.count("looks at the past through the row cache", 1),
+            (_, true) => seat.world.count("looks at the past nearby", 1),
+            _ => seat.world.count("looks at the past at leaders", 1),
+        }
         let missing = sought.iter().zip(records).find(|(_, record)| record.is_none());
         let judged = ledger::check_snapshot(&seen, ACCOUNTS, INITIAL).and_then(|()| match missing {
             Some(((id, _), _)) => Err(format!("transfer {id} was acknowledged before and is not there")),
@@ -204,6 +255,7 @@ impl Workload<kv::Client> for StaleReadWorkload {
             while !self.0.lock().stopped {
                 match seat.rng.random_range(0..10) {
                     0..4 => self.transfer(&mut client, &mut seat).await,
+                    4 if seat.rng.random_bool(0.2) => self.load(&client, &seat).await,
                     4 => self.take_moment(&client, &seat).await,
                     _ => self.look_back(&client, &mut seat).await,
                 }

@@ -123,6 +123,21 @@ fn a_cached_row_from_the_future_is_found() {
 }
 
 #[test]
+fn a_cached_row_of_a_follower_that_lags_is_found() {
+    must_be_found(Kind::Bank, 5, Bug::Kv(Kv::CachedAboveResolvedTs));
+}
+
+#[test]
+fn a_cached_read_that_later_commits_can_undercut_is_found() {
+    must_be_found(Kind::Bank, 10, Bug::Kv(Kv::CachedWithoutMaxTs));
+}
+
+#[test]
+fn reading_loaded_rows_from_a_follower_is_found() {
+    must_be_found(Kind::FollowerRead, 5, Bug::Kv(Kv::FollowerAfterLoad));
+}
+
+#[test]
 fn a_commit_below_what_pd_has_issued_is_found() {
     must_be_found(Kind::AppendSnapshot, 20, Bug::Kv(Kv::SkipLeaderFloor));
 }

@@ -96,6 +96,8 @@ fn registers_in_nodes_are_linearizable() {
             "registers written",
             "full disks",
             "failed log writes",
+            "cached reads at leaders",
+            "cached gets at followers",
         ],
     );
 }
@@ -123,6 +125,9 @@ fn money_is_neither_made_nor_lost() {
             "locks resolved",
             "increments",
             "versions collected",
+            "cached reads at leaders",
+            "cached gets at followers",
+            "cached scans at followers",
         ],
     );
 }
@@ -424,6 +429,10 @@ fn the_past_is_the_same_on_every_replica() {
             "past reads served",
             "past reads too early",
             "past reads at locks",
+            "cached reads at leaders",
+            "cached gets at followers",
+            "cached scans at followers",
+            "rows loaded at a snapshot",
         ],
     );
 }
