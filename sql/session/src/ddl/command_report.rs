@@ -153,7 +153,9 @@ impl ExecutedCommand {
     /// Returns everything that the command has dropped. `named` are the objects of DROP or DROP OWNED.
     pub fn dropped(&self, mut named: Vec<Address>) -> DroppedObjects {
         let (before, after) = (&self.before, &self.after);
-        let is_gone = |address: &Address| identify(after, *address).is_ok_and(|(_, found)| found.is_none());
+        // A dropped column stays in `pg_attribute` under another name.
+        let identity = |catalog, address: &Address| identify(catalog, *address).ok()?.1.map(|found| found.text);
+        let is_gone = |address: &Address| identity(after, address) != identity(before, address);
         let parts = self.command.dropped_parts.iter().flat_map(|part| self.with_inherited(part));
         named.extend(parts.filter_map(|part| resolve(before, &part).ok()).filter(is_gone));
         if self.command.tag == "ALTER PUBLICATION" {

@@ -152,9 +152,7 @@ impl Names<'_> {
 
     fn column(&self, relation: u32, number: i64) -> Found {
         let columns = Row::matching(self.0, "pg_attribute", "attrelid", &pg::Value::Oid(relation))?;
-        let is_dropped = |row: &Row| row.value("attisdropped") == Some(&pg::Value::Bool(true));
-        let column = columns.iter().find(|row| row.number("attnum") == number && !is_dropped(row));
-        let Some(column) = column else { return Ok(None) };
+        let Some(column) = columns.iter().find(|row| row.number("attnum") == number) else { return Ok(None) };
         Ok(self.relation(relation)?.map(|mut found| {
             found.text = format!("{}.{}", found.text, quoted(column.text("attname")));
             found.names.push(column.text("attname").to_owned());
