@@ -35,3 +35,7 @@ select 'I'::citext = 'ı', 'I'::citext = 'i', 'É'::citext = 'é', to_tsvector('
 \c :first
 drop database letters_ascii;
 drop database letters_turkic;
+-- A stored condition keeps its collation.
+create table codes (code text check (code collate "en-x-icu" < 'Z'));
+insert into codes values ('a') returning code;
+insert into codes values ('zz');

@@ -10,6 +10,11 @@ SELECT array(SELECT percentile_disc(a) WITHIN GROUP (ORDER BY x) FROM (VALUES (0
 SELECT array_agg(a ORDER BY a) FROM t GROUP BY xmin;
 -- Anonymous rows.
 SELECT (ROW(1, 2.0)).f2, (ROW(a, list)).f2[1], (ROW('x'::text, a)).* FROM t;
+CREATE FUNCTION pair(OUT int, OUT numeric) LANGUAGE sql AS 'SELECT (1, 2)';
+SELECT * FROM pair();
+CREATE FUNCTION pairs() RETURNS SETOF record LANGUAGE sql AS 'SELECT (1, 2.5)';
+SELECT * FROM pairs() AS r(n int, m numeric);
+SELECT * FROM pairs() AS r(n int, m int);
 SELECT * FROM coalesce(NULL, ROW(1, 'a'::text)) AS r(n int, s text);
 SELECT * FROM coalesce(ROW(1)) AS r(n int, m int);
 -- Aggregates with the same transitions share them.

@@ -14,7 +14,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_func::Session;
 use rupg_types::{Record, Value, oid};
 
-use super::column_definitions::Field;
+use super::column_definitions::{self, Field};
 use crate::parse::plpgsql::is_output;
 
 /// Resolves the argument types for a call of a polymorphic function with parameter defaults, which the rupg library
@@ -72,6 +72,29 @@ fn declared_fields(function: &Function, (inputs, result): (&[u32], u32), env: &d
         Field { name: name.unwrap_or_else(|| format!("column{}", number + 1)), oid, type_mod: -1 }
     }));
     Ok((fields.len() > 1 || function.kind == b'p').then_some(fields))
+}
+
+/// Fails with 42804 unless the `record` values that an SQL function returned as a single column fit its output
+/// parameters or its column definition `list`. Such rows get no casts.
+pub(crate) fn check_whole_rows(
+    values: &[Value],
+    function: &Function,
+    call: (&[u32], u32),
+    list: Option<&[Field]>,
+    env: &dyn Env,
+) -> Result<()> {
+    if call.1 != oid::RECORD {
+        return Ok(());
+    }
+    let declared = declared_fields(function, call, env)?;
+    let Some(fields) = declared.as_deref().or(list) else { return Ok(()) };
+    let fields = Vec::from_iter(fields.iter().map(|field| Field { oid: types::base(field.oid), ..field.clone() }));
+    values.iter().try_for_each(|value| match value {
+        Value::Record(row) => {
+            column_definitions::check(&Vec::from_iter(row.types.iter().copied().map(types::base)), &fields)
+        }
+        _ => Ok(()),
+    })
 }
 
 /// Coerces the values that an SQL function returned to its result type, or to its column definition `list`. Columns get

@@ -88,7 +88,11 @@ impl Functions for UserFunctions {
             };
             return in_frame(runtime, known, call)?.into_values();
         }
-        let mut values = in_frame(runtime, known, |frame| sql::call(frame, known, (types, gives), arguments))?;
+        let (mut values, has_one_column) =
+            in_frame(runtime, known, |frame| sql::call(frame, known, (types, gives), arguments))?;
+        if has_one_column {
+            call_types::check_whole_rows(&values, known, (types, gives), list.as_deref(), runtime)?;
+        }
         call_types::coerce_results(&mut values, known, (types, gives), list, runtime)?;
         Ok(values)
     }
@@ -157,6 +161,9 @@ impl ValueStream for SqlSetCall {
         let function = definition(runtime, self.function)?;
         let read = || std::iter::from_fn(|| self.rows.next(runtime).transpose()).take(most).collect::<Result<Vec<_>>>();
         let mut values = with_settings(runtime, function, read).map_err(pg15::worded)?;
+        if self.rows.has_one_column() {
+            call_types::check_whole_rows(&values, function, (&self.types, self.gives), self.list.as_deref(), runtime)?;
+        }
         call_types::coerce_results(&mut values, function, (&self.types, self.gives), self.list.clone(), runtime)?;
         Ok(values)
     }

@@ -31,6 +31,11 @@ pub(super) struct ResultRows {
 }
 
 impl ResultRows {
+    /// Returns true if each value is the statement's only column, rather than a row made of its columns.
+    pub(super) fn has_one_column(&self) -> bool {
+        self.fields.is_none()
+    }
+
     /// The next value; `None` at the end.
     pub(super) fn next(&mut self, runtime: &Runtime<'_>) -> Result<Option<Value>> {
         let row = match self.query.as_mut().zip(runtime.host().statements()) {
@@ -50,18 +55,19 @@ fn in_statement(error: Error, line: String) -> Error {
     error.with_position(None).with_context(line)
 }
 
-/// Runs the function. Returns its value, or all values of a set-returning function.
+/// Runs the function. Returns its value, or all values of a set-returning function, and [`ResultRows::has_one_column`].
 pub(super) fn call(
     frame: &Frame<'_>,
     function: &Function,
     types: (&[u32], u32),
     arguments: &[Value],
-) -> Result<Vec<Value>> {
+) -> Result<(Vec<Value>, bool)> {
     let mut rows = start(frame, function, types, arguments, false)?;
-    match function.retset {
-        true => std::iter::from_fn(|| rows.next(&frame.runtime()).transpose()).collect(),
-        false => Ok(vec![rows.next(&frame.runtime())?.unwrap_or(Value::Null)]),
-    }
+    let values = match function.retset {
+        true => std::iter::from_fn(|| rows.next(&frame.runtime()).transpose()).collect::<Result<_>>()?,
+        false => vec![rows.next(&frame.runtime())?.unwrap_or(Value::Null)],
+    };
+    Ok((values, rows.has_one_column()))
 }
 
 /// Runs the statements of an SQL function. With `is_lazy`, a read-only last statement is only started, and yields its
