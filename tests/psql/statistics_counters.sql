@@ -43,3 +43,5 @@ SELECT pg_stat_get_snapshot_timestamp() IS NULL;
 SELECT pg_stat_clear_snapshot();
 SELECT pg_stat_get_snapshot_timestamp() IS NULL;
 COMMIT;
+SELECT pg_stat_reset_single_function_counters('inner_call'::regproc);
+SELECT funcname, calls FROM pg_stat_user_functions ORDER BY 1;

@@ -87,16 +87,22 @@ impl Counters {
         all.into_iter().map(|((counter, oid), value)| CounterStatus { counter, oid, value }).collect()
     }
 
-    /// Removes the counters of one database, or `only` those of one of its objects. `now_us` is the time, in
+    /// Resets the counters of one database, or `only` those of one of its objects. `now_us` is the time, in
     /// microseconds since 1970.
     pub fn reset(&self, database: &CatalogSnapshot, only: Option<u32>, now_us: u64) {
         let (own, is_meant) =
             (oids::database(database.searched().database), |oid: u32| only.is_none_or(|own| own == oid));
         let tables = database.tables().filter(|table| is_meant(oids::of(table.id)));
         let origins = BTreeSet::from_iter(tables.map(|table| table.origin()));
-        self.0.retain(|&(counter, id), _| match counter == Counter::NetRows as u32 {
+        self.0.retain(|&(counter, id), value| match counter == Counter::NetRows as u32 {
             true => !origins.contains(&id),
-            false => !is_meant(id) || (id != own && database.table_with(id).is_none() && !is_function(database, id)),
+            false if !is_meant(id) => true,
+            // The counters of a function stay, because they read as NULL only until its first call.
+            false if is_function(database, id) => {
+                value.store(0, Ordering::Relaxed);
+                true
+            }
+            false => id != own && database.table_with(id).is_none(),
         });
         let scope = match only.and_then(|oid| pg::relations::all().iter().find(|relation| relation.oid == oid)) {
             Some(view) if view.is_view => view.oid,
