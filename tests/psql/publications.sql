@@ -62,6 +62,12 @@ alter table shop.early replica identity using index early_day;
 update shop.visit set n = 1;
 select pg_get_replica_identity_index('shop.early'), pg_relation_is_publishable('names');
 
+-- A materialized view is not published, even while it is refreshed.
+create materialized view shop.total as select 1 as n;
+create unique index on shop.total (n);
+refresh materialized view concurrently shop.total;
+drop materialized view shop.total;
+
 -- The action of a foreign key is checked too.
 create table shop.note (item int references item on delete cascade);
 alter publication cheap set table item (id, price) where (id > 0);

@@ -76,7 +76,8 @@ impl CatalogSnapshot {
     /// Returns how a publication includes the table with this id; `None` if it does not.
     pub fn inclusion(&self, publication: &Object, table: u32) -> Option<Inclusion<'_>> {
         let (id, parameters) = (publication.id, publication.publication()?);
-        let table = self.by_id(table).filter(|table| table.is_publishable())?;
+        // During REFRESH, only its query tells a materialized view from a table.
+        let table = self.by_id(table).filter(|table| table.is_publishable() && self.query_of(table.id).is_none())?;
         let is_member = |table: &&Table| {
             parameters.all_tables || self.listed_table(id, table.id).is_some() || self.lists_schema(id, &table.schema)
         };

@@ -254,6 +254,9 @@ impl<'a> Runtime<'a> {
         rupg_func::output(oid, &value, self, &mut text)?;
         let text = String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))?;
         match &*value {
+            Value::Oid(relation) if oid == rupg_types::oid::REGCLASS => {
+                Ok(crate::catalog::system_regclass::output(*relation, self).unwrap_or(text))
+            }
             Value::Oid(operator) if oid == rupg_types::oid::REGOPERATOR => self.with_operand_types(*operator, text),
             _ => Ok(text),
         }

@@ -120,3 +120,9 @@ pub fn table(snapshot: &Arc<CatalogSnapshot>, schema: &str, name: &str) -> SqlRe
         Ok(table)
     })
 }
+
+/// If `oid` is a TOAST table, its index, or an index of a system table, returns the oid of its table.
+pub fn table_of_internal_relation(catalog: &CatalogSnapshot, oid: u32) -> Option<u32> {
+    let of_toast = crate::toast::ToastTable::with_oid(catalog, oid).map(|toast| toast.owner);
+    of_toast.or_else(|| Some(system_indexes::find(oid)?.table.oid))
+}

@@ -94,7 +94,12 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
     let found = object(catalog, class, &rest[0])?;
     let valid = if word.ends_with("column") { acl::OF_COLUMNS } else { all_privileges(class) };
     let asked = asked(&rest[rest.len() - 1], |word| acl::named(word).filter(|privilege| privilege & !valid == 0))?;
-    let Some(found) = found else { return Ok(None) };
+    let Some(found) = found else {
+        // Nothing can be granted on a TOAST table or on the index of a system table, so only the owner has privileges.
+        let table = super::table_of_internal_relation(catalog, number(&rest[0])).filter(|_| class == Class::Table);
+        let table = table.and_then(|oid| catalog.securable(oid));
+        return Ok(table.map(|table| catalog.acts_as(role, catalog.protection(&table).owner)));
+    };
     if (class, found.class) == (Class::Table, Class::Type) {
         // A table privilege was asked for on a composite type. None can be granted there, so only the type's owner has
         // it.

@@ -11,6 +11,7 @@ pub mod languages;
 pub mod relations;
 pub mod session_snapshot;
 pub(crate) mod session_types;
+pub(crate) mod system_regclass;
 pub(crate) mod thread_types;
 pub mod types;
 pub(crate) mod views;
