@@ -11,3 +11,5 @@ select count(*) from pg_class where relkind = 'v' and oid::regclass::text = oid:
 select has_table_privilege('pg_tables'::regclass, 'select'), pg_get_viewdef('pg_tables'::regclass) is not null;
 select count(*) from pg_class where pg_total_relation_size(oid) is null or has_table_privilege(oid, 'select') is null;
 select count(*) from pg_class where relkind = 't' and has_table_privilege('pg_monitor', oid, 'select');
+create table counted (id serial);
+select attname, pg_get_serial_sequence('counted', attname) from pg_attribute where attrelid = 'counted'::regclass order by attnum;

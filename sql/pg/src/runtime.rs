@@ -498,7 +498,7 @@ impl rupg_analyze::Env for Runtime<'_> {
     }
     /// Converts a SET clause of CREATE FUNCTION.
     fn function_setting(&self, set: &rupg_sql::nodes::VariableSetStmt) -> Result<(String, Option<String>)> {
-        let Assignment { name, value } = Assignment::of(set)?;
+        let Assignment { name, value } = Assignment::of_stored(set)?;
         Ok((settings::spelling(&name.unwrap_or_default()).to_owned(), value))
     }
     fn push_function_settings(&self, config: &[String]) -> Result<()> {

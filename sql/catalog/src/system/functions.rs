@@ -668,6 +668,9 @@ impl FunctionCatalog {
         let found = found.ok_or_else(|| {
             SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", table.as_str()))
         })?;
+        if crate::access::SYSTEM_COLUMNS.contains(&column.as_str()) {
+            return Ok(Datum::Null);
+        }
         let at =
             found.position(column.as_str()).ok_or_else(|| SqlError::undefined_column(column.as_str(), &found.name))?;
         let owner = Owner { table: found.id, column: found.columns[at].id };

@@ -73,17 +73,23 @@ impl Assignment {
     /// Converts a parsed SET or RESET. Fails with 0A000 for FROM CURRENT, which [`FromCurrent`] must replace first,
     /// and with 22023 for several values of a setting that is no list.
     pub(crate) fn of(set: &VariableSetStmt) -> Result<Self> {
+        let name = set.name.as_deref().unwrap_or_default();
+        let is_list = || NAME_LISTS.iter().chain(&OTHER_LISTS).any(|list| list.eq_ignore_ascii_case(name));
+        if set.args.len() > 1 && !is_list() {
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("SET {name} takes only one argument")));
+        }
+        Self::of_stored(set)
+    }
+
+    /// Like [`Self::of`], but takes several values for any setting, as in a function that release 0.1.0 has stored.
+    pub(crate) fn of_stored(set: &VariableSetStmt) -> Result<Self> {
         if set.kind == VariableSetKind::VAR_SET_CURRENT {
             return Err(not_yet("SET … FROM CURRENT"));
         }
         let name = set.name.as_deref().map(str::to_ascii_lowercase);
-        let is_among = |names: &[&str]| name.as_deref().is_some_and(|name| names.contains(&name));
-        if set.args.len() > 1 && !is_among(&NAME_LISTS) && !is_among(&OTHER_LISTS) {
-            let message = format!("SET {} takes only one argument", set.name.as_deref().unwrap_or_default());
-            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
-        }
+        let is_name_list = name.as_deref().is_some_and(|name| NAME_LISTS.contains(&name));
         let word = |node: &Node| match (node, constant(node)) {
-            (_, Some(Node::String(item))) if is_among(&NAME_LISTS) => Ok(quoted(item)),
+            (_, Some(Node::String(item))) if is_name_list => Ok(quoted(item)),
             (_, Some(Node::String(text) | Node::Float(text))) => Ok(text.to_string()),
             (_, Some(Node::Integer(number))) => Ok(number.to_string()),
             (Node::TypeCast(interval), _) => zone_interval(interval).ok_or_else(|| not_yet("this form of SET")),
