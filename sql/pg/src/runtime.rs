@@ -254,6 +254,9 @@ impl<'a> Runtime<'a> {
         rupg_func::output(oid, &value, self, &mut text)?;
         let text = String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))?;
         match &*value {
+            Value::Oid(relation) if oid == rupg_types::oid::REGCLASS => {
+                Ok(crate::catalog::system_regclass::output(*relation, self).unwrap_or(text))
+            }
             Value::Oid(operator) if oid == rupg_types::oid::REGOPERATOR => self.with_operand_types(*operator, text),
             _ => Ok(text),
         }
@@ -495,7 +498,7 @@ impl rupg_analyze::Env for Runtime<'_> {
     }
     /// Converts a SET clause of CREATE FUNCTION.
     fn function_setting(&self, set: &rupg_sql::nodes::VariableSetStmt) -> Result<(String, Option<String>)> {
-        let Assignment { name, value } = Assignment::of(set)?;
+        let Assignment { name, value } = Assignment::of_stored(set)?;
         Ok((settings::spelling(&name.unwrap_or_default()).to_owned(), value))
     }
     fn push_function_settings(&self, config: &[String]) -> Result<()> {
