@@ -52,11 +52,10 @@ fn has_rules(names: &AnalyzerCatalog) -> bool {
     names.catalog().rules().any(|rule| rule.event != VIEWS)
 }
 
-/// Fails with 0A000 for writes whose rewrite rules (CREATE RULE) FlareDB would otherwise silently skip: a write inside
-/// WITH or inside a function.
+/// Fails with 0A000 for a write whose rules were not applied, such as one in the query of CREATE TABLE AS.
 fn check_rules(node: &mut Node, runtime: &Runtime<'_>) -> Result<()> {
     if rupg_analyze::query_rewrite(node, runtime)?.is_some() {
-        return Err(not_yet("a write inside WITH or a function to a table with rules"));
+        return Err(not_yet("a write to a table with rules in this place"));
     }
     let mut inner = Vec::new();
     in_lists::children(node, &mut inner);
@@ -286,6 +285,16 @@ impl Statement {
         }
         let (mut node, names) = said(parsed, names, &facts.schemas)?;
         let rules = BoundRules::new(parsed.source().0, &names, facts)?;
+        if let Some(with) = rules.analyse_with(&node, &parameters).map_err(pg15::worded)? {
+            let (product, query) = (with.product, with.query);
+            let restored = |_: &Runtime<'_>| wait_policy::restore(query, &product.stmt, names.catalog());
+            let statement = Self::analysed(parsed, &names, facts, declared, &with.authorship, restored)?;
+            return Ok(Some((
+                vec![(statement, product.sets_tag)],
+                with.parameter_types,
+                Product::copy_error(&[product]),
+            )));
+        }
         let returning = rules.take_returning(node.to_mut(), &parameters).map_err(pg15::worded)?;
         let Some(mut products) = rules.rewrite(&node).map_err(pg15::worded)? else { return Ok(None) };
         returning.iter().try_for_each(|clause| clause.attach(&mut products))?;
@@ -343,7 +352,7 @@ impl Statement {
         authorship: &Authorship,
     ) -> Result<Self> {
         nested_aggregate(&query).map_or(Ok(()), Err)?;
-        if !matches!(authorship, Authorship::Rules { .. }) {
+        if !matches!(authorship, Authorship::Rules { .. } | Authorship::RulesAndWith { .. }) {
             crate::compat::view_defaults::check(&query, runtime)?;
         }
         crate::compat::outer_references::check_lateral_target(&query)?;

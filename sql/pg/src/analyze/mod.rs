@@ -26,6 +26,7 @@ mod row_versions;
 mod rule_statements;
 pub mod securables;
 pub(crate) mod sql_body;
+pub(crate) mod sql_body_rules;
 pub mod system_rows;
 pub(crate) mod tables;
 mod text_search;

@@ -23,7 +23,10 @@ use rupg_types::oid;
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     analyze::generated_definitions::identity,
-    compat::pg15,
+    compat::{
+        pg15,
+        view_writes::{with_writable_views, without_rules},
+    },
     extensions, oids,
     oids::{MAX_OBJECTS, OWNER, VIEWS, object_of, table_of},
     parse::parsed::{ParsedStatement, parse, quoted},
@@ -598,7 +601,8 @@ impl AnalyzerCatalog {
         let is_unchecked_function = matches!(node, Node::CreateFunctionStmt(_)) && !facts.check_bodies;
         if defined.result.is_err() && (is_unchecked_function || matches!(node, Node::RuleStmt(_))) {
             let mut writable = self.clone();
-            writable.set_catalog(crate::compat::view_writes::with_writable_views(self.catalog())?);
+            let catalog = with_writable_views(self.catalog())?;
+            writable.set_catalog(if is_unchecked_function { without_rules(&catalog)? } else { catalog });
             changed = Catalog::clone(self.catalog());
             defined =
                 rupg_analyze::define(node, parsed.text(), &Runtime::naming(facts, &writable), &mut changed, OWNER);
@@ -644,7 +648,9 @@ impl AnalyzerCatalog {
     ) -> Result<Vec<Error>> {
         let mut made = self.clone();
         let notices = made.run(parsed, &SessionSnapshot { check_bodies: false, ..facts.clone() })?;
-        let runtime = Runtime::naming(facts, &made);
+        let mut plain = made.clone();
+        plain.set_catalog(without_rules(made.catalog())?);
+        let runtime = Runtime::naming(facts, &plain);
         let mut again = CreateFunctionStmt { replace: true, ..create.clone() };
         let is_made = |function: &&Function| function.body.as_ref().is_some_and(|body| body.text == parsed.text());
         let function = made.catalog().functions().find(is_made).filter(|function| function.lang == oids::SQL);

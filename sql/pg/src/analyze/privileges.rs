@@ -40,6 +40,11 @@ pub(crate) enum Authorship {
         /// The ranges identify the nodes that come from the rules' WHERE conditions.
         conditions: Vec<(u32, Range<usize>)>,
     },
+    /// The statement has writes in WITH, and rules have replaced some of its parts.
+    RulesAndWith {
+        /// Nodes whose source location is at least this offset come from a rule.
+        offset: usize,
+    },
 }
 
 impl Authorship {
@@ -99,7 +104,7 @@ pub(crate) fn check_schemas(
     let end = match authorship {
         Authorship::User => usize::MAX,
         Authorship::StandardBody => return Ok(()),
-        Authorship::Rules { offset, .. } => *offset,
+        Authorship::Rules { offset, .. } | Authorship::RulesAndWith { offset } => *offset,
     };
     let mut named = query.perms.iter().filter(|perm| perm.check_as == 0 && !perm.invoker);
     named.try_for_each(|perm| authority.check_schema_of(perm.relid))?;

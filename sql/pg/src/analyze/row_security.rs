@@ -86,6 +86,9 @@ pub(crate) fn apply(
     if !applies {
         return Ok(());
     }
+    if matches!(authorship, Authorship::RulesAndWith { .. }) {
+        return Err(crate::parse::parsed::not_yet("row security for a statement with rules and with writes in WITH"));
+    }
     let (perms, funcs) = (std::mem::take(&mut query.perms), std::mem::take(&mut query.funcs));
     let rule_conditions = if let Authorship::Rules { conditions, .. } = authorship { &conditions[..] } else { &[] };
     let rules = authorship.rule_relations().iter();

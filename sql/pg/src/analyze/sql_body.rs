@@ -133,7 +133,7 @@ impl Statement {
 
 /// Returns the statements in the body of an SQL function. A body `RETURN x` is turned into `SELECT x`, because the rupg
 /// library reports the required privileges for statements but not for bare expressions.
-fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
+pub(super) fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     let known = runtime.shared_names()?.catalog().function(function).filter(|known| !known.src.is_empty());
     let numbers = known.map_or(Ok(()), |known| crate::parse::number_syntax::check_constants(&known.src));
     numbers.map_err(|error| error.with_position(None))?;

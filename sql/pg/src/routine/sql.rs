@@ -3,7 +3,7 @@
 use std::{cell::OnceCell, rc::Rc};
 
 use rupg_catalog::Function;
-use rupg_common::{Error, Result};
+use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
 use rupg_types::{
     Record, Value,
@@ -15,7 +15,7 @@ use super::{
     frame::Frame,
 };
 use crate::{
-    analyze::{sql_body, sql_body::SqlBody},
+    analyze::{sql_body, sql_body::SqlBody, sql_body_rules},
     functions::host::SuspendedQuery,
     runtime::Runtime,
 };
@@ -83,7 +83,21 @@ pub(super) fn start(
             text.and_then(|text| frame.run_utility(&text)).map_err(context)?;
             continue;
         }
-        let prepared = frame.lock(|| prepare(frame, &first_version, at)).map_err(context)?;
+        let prepared = match frame.lock(|| prepare(frame, &first_version, at)) {
+            Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => {
+                // Any write to a table with rules is refused by the analysis of a body.
+                let parts = prepare_with_rules(frame, (function.oid, at), types).and_then(|parts| parts.ok_or(error));
+                for (part, is_main) in parts.map_err(context)? {
+                    let rows = frame.run(&part, arguments, None).map_err(context)?;
+                    if is_main && at + 1 == script.statements.len() && gives != VOID {
+                        result.rows = rows.into_iter();
+                        result.fields = result_fields(function, &part.types, gives);
+                    }
+                }
+                continue;
+            }
+            prepared => prepared.map_err(context)?,
+        };
         if at + 1 < script.statements.len() || gives == VOID {
             frame.run(&prepared, arguments, None).map_err(context)?;
             continue;
@@ -98,9 +112,40 @@ pub(super) fn start(
             result.rows =
                 frame.run(&prepared, arguments, (!function.retset).then_some(1)).map_err(context)?.into_iter();
         }
-        result.fields = (function.kind == b'p' || builds_row(&prepared.types, gives)).then(|| prepared.types.clone());
+        result.fields = result_fields(function, &prepared.types, gives);
     }
     Ok(result)
+}
+
+/// Returns the types of the fields of the function's result, if the `columns` of its last statement make one row value.
+fn result_fields(function: &Function, columns: &[u32], gives: u32) -> Option<Vec<u32>> {
+    (function.kind == b'p' || builds_row(columns, gives)).then(|| columns.to_vec())
+}
+
+/// The statements that rules have made of one statement, with true for the one that gives its result.
+type RewrittenParts = Vec<(Rc<PreparedStatement>, bool)>;
+
+/// Applies the rules to a statement, given by its function's oid and its number, and takes the locks of the resulting
+/// statements. Returns `None` if no rule applies.
+fn prepare_with_rules(frame: &Frame<'_>, statement: (u32, usize), types: &[u32]) -> Result<Option<RewrittenParts>> {
+    'analysis: loop {
+        let (runtime, facts) = (frame.runtime(), frame.facts());
+        let statements = sql_body_rules::rewrite(statement, types, &runtime, &facts);
+        runtime.activate();
+        let Some(statements) = statements? else { return Ok(None) };
+        let mut parts = Vec::new();
+        for (statement, is_main) in statements {
+            statement.check_privileges()?;
+            parts.push((PreparedStatement::new(statement, &runtime)?, is_main));
+        }
+        drop(runtime);
+        for (part, _) in &parts {
+            if !frame.try_lock(part)? {
+                continue 'analysis;
+            }
+        }
+        return Ok(Some(parts));
+    }
 }
 
 /// Returns true if an SQL function that returns the type `gives` must combine the `columns` of its last query into one

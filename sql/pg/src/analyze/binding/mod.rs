@@ -27,6 +27,7 @@ mod rewrite;
 mod rule_actions;
 mod rule_privileges;
 mod rule_returning;
+mod rule_with;
 mod rules;
 mod sites;
 pub(crate) mod source;

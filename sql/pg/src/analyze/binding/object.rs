@@ -17,7 +17,7 @@ use super::{
 use crate::{
     Address, AnalyzerCatalog, Object, ObjectKind, SessionSnapshot,
     catalog::aliases,
-    compat::view_writes::with_writable_views,
+    compat::view_writes::{with_writable_views, without_rules},
     oids,
     oids::{INLINE_CODE, PG_CATALOG, object_of, table_of},
     parse::{
@@ -321,6 +321,9 @@ impl Binder<'_> {
     fn references(&self) -> Result<References> {
         let (catalog, copy) = self.with_copy(&Runtime::naming(self.facts, self.old))?;
         match self.references_in(&catalog, copy) {
+            Err(_) if copy != 0 && matches!(self.tree, Node::CreateFunctionStmt(_)) => {
+                self.references_in(&without_rules(&with_writable_views(&catalog)?)?, copy)
+            }
             Err(_) if copy != 0 => self.references_in(&with_writable_views(&catalog)?, copy),
             result => result,
         }

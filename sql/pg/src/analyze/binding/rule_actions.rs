@@ -23,7 +23,7 @@ use crate::{
 
 /// Where a statement of a rewriting comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Origin {
+pub(super) enum Origin {
     Client,
     InsteadRule,
     ConditionalInsteadRule,
@@ -38,9 +38,9 @@ pub(crate) struct Product {
     pub sets_tag: bool,
     /// The oid of the relation whose rule has the statement as an action; 0 for the client's statement.
     pub(super) rule_relation: u32,
-    origin: Origin,
+    pub(super) origin: Origin,
     /// Set if the statement has fired rules itself. It holds the conditions of INSTEAD rules, whose rows it skips.
-    remainder: Option<rupg_analyze::Product>,
+    pub(super) remainder: Option<rupg_analyze::Product>,
 }
 
 impl Product {
@@ -56,20 +56,24 @@ impl Product {
         query.map_err(|error| if self.origin == Origin::Client { error } else { error.with_position(None) })
     }
 
-    /// Returns the error of `COPY (statement) TO` for a statement that was rewritten to `products`.
-    pub(crate) fn copy_error(products: &[Product]) -> Option<Error> {
+    /// Names the kind of rules that have made `products` of a statement, for error messages.
+    pub(super) fn kind_of_rules(products: &[Product]) -> &'static str {
         let of_rule = |product: &Product| match product.origin {
             Origin::ConditionalInsteadRule => Some("conditional DO INSTEAD"),
             Origin::AlsoRule => Some("DO ALSO"),
             Origin::Client | Origin::InsteadRule => None,
         };
-        let rules = match products {
+        match products {
             [] => "DO INSTEAD NOTHING",
-            [only] if only.sets_tag => return None,
             [_] => "DO INSTEAD",
             _ => products.iter().find_map(of_rule).unwrap_or("multi-statement DO INSTEAD"),
-        };
-        Some(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{rules} rules are not supported for COPY")))
+        }
+    }
+
+    /// Returns the error of `COPY (statement) TO` for a statement that was rewritten to `products`.
+    pub(crate) fn copy_error(products: &[Product]) -> Option<Error> {
+        let message = format!("{} rules are not supported for COPY", Product::kind_of_rules(products));
+        (!matches!(products, [only] if only.sets_tag)).then(|| Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
     }
 }
 

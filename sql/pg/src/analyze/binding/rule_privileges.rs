@@ -58,7 +58,7 @@ fn firing_statement(action: &Node) -> Option<&Node> {
 
 /// Returns the privilege requirements in `all` that are not in `inner`, and assigns them to the owner of the relation
 /// whose oid is `owner`. If `owner` is 0, they stay with the current user.
-fn difference(mut all: Vec<PermInfo>, inner: &[PermInfo], owner: u32) -> Vec<PermInfo> {
+pub(super) fn difference(mut all: Vec<PermInfo>, inner: &[PermInfo], owner: u32) -> Vec<PermInfo> {
     for perm in inner {
         if let Some(at) = all.iter().position(|own| own == perm) {
             all.remove(at);

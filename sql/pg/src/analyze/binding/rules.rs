@@ -37,7 +37,7 @@ pub(crate) struct BoundRules<'a> {
     /// Maps the source location at which each rule's text begins to the oid of the rule's table or view.
     pub(super) relations: BTreeMap<usize, u32>,
     /// The CREATE RULE texts of all rules, concatenated.
-    texts: String,
+    pub(super) texts: String,
     /// The parsed rules, by oid. The rules in `names` have only their conditions.
     pub(super) definitions: BTreeMap<u32, RuleStmt>,
     /// The RETURNING lists of the rules, by the oid of the rule.
