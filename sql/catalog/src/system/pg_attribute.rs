@@ -59,7 +59,7 @@ fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &Table
     {
         rows.amend(&[("atthasmissing", truth(true))]);
         if let (Some(at), Some(row)) = (rows.place("attmissingval"), rows.rows_mut().last_mut()) {
-            row[at] = pg::io::as_any_array(super::privileges::array(std::iter::once(value.to_owned())));
+            row[at] = pg::io::any_array_of(column.column_type.pg_type.oid(), value);
         }
     }
     for (topic, name) in [
