@@ -62,7 +62,7 @@ pub async fn create(
         create.parents.iter().map(|name| pending.catalog.relation(name).cloned()).collect::<SqlResult<Vec<Table>>>()?;
     check_parents(create, &parents)?;
     create_table::check_width(create)?;
-    let all = with_inherited(&pending.catalog, create, &name, &parents, merges)?;
+    let (all, of_checks) = with_inherited(&pending.catalog, create, &name, &parents, merges)?;
     let whole = CreateTable { columns: all.columns, constraints: all.constraints, ..create.clone() };
     if let Some(exists) = create_table::create(place.gateway, pending, &whole).await? {
         merges.clear();
@@ -76,6 +76,7 @@ pub async fn create(
     }
     if !parents.is_empty() {
         super::inherited_constraints::check_declared(pending, &table, &parents, &create.constraints)?;
+        merges.extend(of_checks);
         if create.bound.is_none() {
             let columns = Vec::from_iter(create.columns.iter().map(|column| column.name.clone()));
             let checks = Vec::from_iter(create.constraints.iter().filter_map(check_name).cloned());
@@ -125,14 +126,14 @@ fn check_parents(create: &CreateTable, parents: &[Table]) -> SqlResult<()> {
 }
 
 /// Returns the columns, constraints and indexes of a new table, merged with those that it inherits from its parents.
-/// Adds a notice for each merged definition to `notices`.
+/// Adds a notice for each merged column to `notices`, and also returns those for the merged checks.
 fn with_inherited(
     catalog: &Arc<CatalogSnapshot>,
     create: &CreateTable,
     new: &RelationName,
     parents: &[Table],
     notices: &mut Vec<SqlError>,
-) -> SqlResult<definition::Definitions> {
+) -> SqlResult<(definition::Definitions, Vec<SqlError>)> {
     let (mut all, is_partition) = (definition::Definitions::default(), create.bound.is_some());
     for parent in parents {
         let mut inherited = definition::of_table(catalog, parent, &definition::inheritance(is_partition), new)?;
@@ -171,13 +172,14 @@ fn with_inherited(
         merge_column(catalog, &mut all.columns, column, "column")?;
     }
     let inherited = Vec::from_iter(all.constraints.iter().filter_map(check_name).cloned());
+    let mut of_checks = Vec::new();
     for own in &create.constraints {
         match check_name(own).filter(|name| inherited.contains(name)) {
-            Some(name) => notices.push(notice(format!("merging constraint \"{name}\" with inherited definition"))),
+            Some(name) => of_checks.push(notice(format!("merging constraint \"{name}\" with inherited definition"))),
             None => all.constraints.push(own.clone()),
         }
     }
-    Ok(all)
+    Ok((all, of_checks))
 }
 
 fn same_constraint(one: &Constraint, other: &Constraint) -> bool {
