@@ -24,6 +24,8 @@ CREATE INDEX ON t USING spgist (h);
 CREATE INDEX ON t USING gist (ip);
 CREATE INDEX ON t USING brin ((j -> 'a'));
 CREATE INDEX ON t ((x -> 'a'));
+CREATE INDEX ON t (('x'));
+CREATE INDEX ON t USING gin (n) INCLUDE (v);
 SELECT pg_get_indexdef(indexrelid), ARRAY(SELECT opcname FROM unnest(indclass) WITH ORDINALITY k (class, n) JOIN pg_opclass ON oid = class ORDER BY n)
 FROM pg_index WHERE indrelid = 't'::regclass ORDER BY indexrelid;
 CREATE TABLE copy (LIKE t INCLUDING INDEXES);
@@ -58,3 +60,7 @@ FROM pg_index LEFT JOIN pg_constraint c ON conindid = indexrelid WHERE indrelid 
 SELECT count(DISTINCT ctid) = count(*) FROM pg_am;
 SELECT format_type(typarray, NULL), typtype FROM pg_type WHERE typname IN ('pg_roles', 'yes_or_no') ORDER BY 1;
 SELECT fktable, fkcols, pktable, pkcols, is_array, is_opt FROM pg_get_catalog_foreign_keys() WHERE fktable = 'pg_index'::regclass;
+CREATE EXTENSION btree_gist;
+CREATE INDEX by_address ON t USING gist (ip gist_inet_ops);
+CREATE INDEX ON t USING gist (ip);
+SELECT pg_get_indexdef('by_address'::regclass);

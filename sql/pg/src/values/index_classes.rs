@@ -127,7 +127,8 @@ impl IndexClass {
                 None if of.arrayBounds.is_empty() => Input::Extension(name),
                 None => Input::ExtensionArray(name),
             },
-            is_default: create.isDefault,
+            // The script cannot say that this class is a default, because the rupg library has another for `inet`.
+            is_default: create.isDefault || name_of(&create.opclassname).1 == "gist_inet_ops",
         })
     }
 

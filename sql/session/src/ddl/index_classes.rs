@@ -16,7 +16,13 @@ use super::{PendingDdl, expression_index};
 pub(super) fn resolve(pending: &PendingDdl, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<CreateIndex> {
     let (catalog, mut resolved) = (&pending.catalog, create.clone());
     let method = expression_index::access_method(catalog, create)?;
+    if method != "btree" {
+        super::hint::check_method(create)?;
+    }
     for key in &mut resolved.keys {
+        if key.column().is_none() && pg::binding::is_untyped_literal(&key.expr.text) {
+            catalog.class_of_key(&method, pg::oid::UNKNOWN, key.class.as_ref())?;
+        }
         let of = match key.column() {
             Some(name) => table.position(name).map(|at| table.columns[at].column_type),
             // An invalid expression is reported later, when the index is described.

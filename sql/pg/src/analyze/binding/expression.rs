@@ -108,6 +108,12 @@ pub fn same_expression(one: &str, other: &str) -> bool {
     one == other || (aliases::ids(one) == aliases::ids(other) && same_trees())
 }
 
+/// Returns true if the expression is a string literal or NULL without a cast, whose type is `unknown`.
+pub fn is_untyped_literal(expression: &str) -> bool {
+    let tree = TextKind::Expression.parse(expression).ok().and_then(|(_, mut all)| all.pop());
+    matches!(&tree, Some(Node::A_Const(own)) if own.isnull || matches!(own.val, Some(Node::String(_))))
+}
+
 /// Returns true if the expression contains a subquery.
 pub fn has_subquery(expression: &str) -> bool {
     NameLocations::of(&TextKind::Expression.parse(expression).unwrap_or_default().1).has_subquery
