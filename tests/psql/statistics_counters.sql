@@ -45,3 +45,16 @@ SELECT pg_stat_get_snapshot_timestamp() IS NULL;
 COMMIT;
 SELECT pg_stat_reset_single_function_counters('inner_call'::regproc);
 SELECT funcname, calls FROM pg_stat_user_functions ORDER BY 1;
+
+-- A bulk load and a rollback to a savepoint may move the rows to another key prefix. The count follows them.
+CREATE TABLE loaded (n int PRIMARY KEY);
+BEGIN;
+CREATE TABLE restored (n int PRIMARY KEY);
+INSERT INTO restored VALUES (1), (2);
+SAVEPOINT more;
+INSERT INTO restored VALUES (3);
+ROLLBACK TO more;
+COMMIT;
+INSERT INTO loaded SELECT generate_series(1, 25000);
+SELECT pg_stat_force_next_flush();
+SELECT relname, n_live_tup FROM pg_stat_user_tables WHERE relname IN ('loaded', 'restored') ORDER BY 1;

@@ -197,7 +197,7 @@ impl Session {
         };
         match what {
             "live_tuples" => {
-                let counted = table.and_then(|table| known.totals.get(Counter::NetRows, table.origin()));
+                let counted = known.totals.get(Counter::NetRows, oid).filter(|_| table.is_some());
                 shown(Counter::NetRows, summary.map(|own| own.rows).or(counted))
             }
             "last_analyze_time" => analysed(false),

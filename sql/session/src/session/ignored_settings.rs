@@ -16,7 +16,7 @@ const SWITCHES: &str = "\
     enable_partitionwise_join=off enable_seqscan=on enable_sort=on enable_tidscan=on exit_on_error=off jit_dump_bitcode=off \
     jit_expressions=on jit_tuple_deforming=on log_executor_stats=off log_parser_stats=off \
     log_planner_stats=off log_replication_commands=off log_statement_stats=off parallel_leader_participation=on trace_notify=off \
-    trace_sort=off track_activities=on track_counts=on track_io_timing=off track_wal_io_timing=off update_process_title=on \
+    trace_sort=off track_activities=on track_io_timing=off track_wal_io_timing=off update_process_title=on \
     wal_init_zero=on wal_recycle=on";
 
 /// Numeric settings with an optional unit, as `name=default`.

@@ -165,6 +165,7 @@ const ROWS: &[Row] = &[
     row("plan_cache_mode", "auto", Kind::OneOf(&["auto", "force_generic_plan", "force_custom_plan"]), false),
     row(STATISTICS_TARGET, "100", Kind::Integer(1, 10_000), false),
     row(FETCH_CONSISTENCY, "cache", Kind::OneOf(&["none", "cache", "snapshot"]), false),
+    row("track_counts", "on", Kind::DefaultOnly, false),
     row("track_functions", "none", Kind::OneOf(&["none", "pl", "all"]), false),
     row(SEED, "unavailable", Kind::Seed, false),
     row("deadlock_timeout", "1s", Kind::PositiveDuration, false),

@@ -10,7 +10,7 @@
 mod session;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::atomic::{AtomicU64, Ordering},
 };
 
@@ -37,8 +37,8 @@ pub enum Counter {
     Commits = 5,
     /// The number of rolled back transactions in a database.
     Rollbacks = 6,
-    /// The rows inserted less those deleted, modulo 2⁶⁴, without the changes that were rolled back. It belongs to a
-    /// table's [origin](catalog::TableDescriptor::origin) instead of an oid, so that TRUNCATE starts it anew.
+    /// The rows inserted less those deleted, modulo 2⁶⁴, without the changes that were rolled back. TRUNCATE sets
+    /// the count of its own SQL node to zero.
     NetRows = 7,
     /// The number of times that ANALYZE has run on a table.
     Analyses = 8,
@@ -92,17 +92,14 @@ impl Counters {
     pub fn reset(&self, database: &CatalogSnapshot, only: Option<u32>, now_us: u64) {
         let (own, is_meant) =
             (oids::database(database.searched().database), |oid: u32| only.is_none_or(|own| own == oid));
-        let tables = database.tables().filter(|table| is_meant(oids::of(table.id)));
-        let origins = BTreeSet::from_iter(tables.map(|table| table.origin()));
-        self.0.retain(|&(counter, id), value| match counter == Counter::NetRows as u32 {
-            true => !origins.contains(&id),
-            false if !is_meant(id) => true,
+        self.0.retain(|&(_, oid), value| match is_meant(oid) {
+            false => true,
             // The counters of a function stay, because they read as NULL only until its first call.
-            false if is_function(database, id) => {
+            true if is_function(database, oid) => {
                 value.store(0, Ordering::Relaxed);
                 true
             }
-            false => id != own && database.table_with(id).is_none(),
+            true => oid != own && database.table_with(oid).is_none(),
         });
         let scope = match only.and_then(|oid| pg::relations::all().iter().find(|relation| relation.oid == oid)) {
             Some(view) if view.is_view => view.oid,
@@ -116,14 +113,12 @@ impl Counters {
     /// Removes the counters of dropped objects. An object whose id is higher than any in `catalog` may be new and not
     /// yet committed, so its counters are kept.
     pub fn prune(&self, catalog: &CatalogSnapshot) {
-        let origins = BTreeSet::from_iter(catalog.tables().map(|table| table.origin()));
-        let newest = origins.last().copied().unwrap_or(0).max(catalog.highest_id());
         let is_new = |oid: u32| pg::oids::table_of(oid).is_some_and(|id| id > catalog.highest_id());
         let is_database = |oid: u32| catalog.databases().any(|known| oids::database(known.id) == oid);
-        self.0.retain(|&(counter, id), _| match counter == Counter::NetRows as u32 {
-            true => origins.contains(&id) || id > newest,
-            false if counter == Counter::ResetTime as u32 && id < pg::oids::oid_of(0) => true,
-            false => catalog.table_with(id).is_some() || is_new(id) || is_function(catalog, id) || is_database(id),
+        self.0.retain(|&(counter, oid), _| {
+            let is_of_system = counter == Counter::ResetTime as u32 && oid < pg::oids::oid_of(0);
+            let is_of_table = catalog.table_with(oid).is_some() || is_new(oid);
+            is_of_system || is_of_table || is_function(catalog, oid) || is_database(oid)
         });
     }
 }

@@ -74,14 +74,19 @@ impl SessionCounters {
         self.add(counter, oid, rows);
         self.node.add(Counter::Unanalysed, oid, rows);
         if counter != Counter::Updated {
-            let change = if counter == Counter::Inserted { rows } else { rows.wrapping_neg() };
-            self.add(Counter::NetRows, table.origin(), change);
-            self.node.add(Counter::NetRows, table.origin(), change);
+            self.resize(oid, if counter == Counter::Inserted { rows } else { rows.wrapping_neg() });
         }
+    }
+
+    /// Adds `change` to a table's [`Counter::NetRows`] on the gateway, and notes it for a rollback.
+    fn resize(&self, oid: u32, change: u64) {
+        self.add(Counter::NetRows, oid, change);
+        self.node.add(Counter::NetRows, oid, change);
     }
 
     /// Notes the TRUNCATE of the table with this oid.
     pub fn truncated(&self, oid: u32) {
+        self.resize(oid, self.node.get(Counter::NetRows, oid).wrapping_neg());
         if let Some(level) = self.levels.lock().last_mut() {
             level.truncate(oid);
         }
@@ -155,6 +160,6 @@ mod tests {
         assert_eq!((session.get(Counter::Inserted, oid), node.get(Counter::Inserted, oid)), (Some(5), 0));
         session.end_transaction(true);
         assert_eq!((session.get(Counter::Inserted, oid), node.get(Counter::Inserted, oid)), (None, 5));
-        assert_eq!((node.get(Counter::NetRows, table.origin()), node.get(Counter::Inserted, 5)), (2, 5));
+        assert_eq!((node.get(Counter::NetRows, oid), node.get(Counter::Inserted, 5)), (2, 5));
     }
 }

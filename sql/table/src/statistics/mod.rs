@@ -311,7 +311,7 @@ impl Statistics {
     /// Returns the number of rows that this SQL node has inserted into the table, less those that it has deleted,
     /// modulo 2⁶⁴.
     fn net_rows(&self, table: &Table) -> u64 {
-        self.counters.get(Counter::NetRows, table.origin())
+        self.counters.get(Counter::NetRows, pg::oids::oid_of(table.id))
     }
 
     /// Returns a table's statistics like [`Statistics::of_table`], but only from the cache. Returns `None` on a cache
