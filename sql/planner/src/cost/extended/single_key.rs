@@ -17,14 +17,14 @@ pub(super) struct KeyModel<'a> {
 }
 
 impl<'a> KeyModel<'a> {
-    fn common(self) -> impl Iterator<Item = (&'a Value, f64)> {
+    fn common_values(self) -> impl Iterator<Item = (&'a Value, f64)> {
         let all = self.distribution.common.iter().zip(&self.distribution.frequencies);
         all.filter_map(move |(at, frequency)| Some((self.values.get(*at as usize)?, f64::from(*frequency))))
     }
 
     /// Returns the share of the rows whose value is neither NULL nor a common one.
     fn rare_share(self) -> f64 {
-        (1.0 - self.distribution.null_share - self.common().map(|(_, share)| share).sum::<f64>()).clamp(0.0, 1.0)
+        (1.0 - self.distribution.null_share - self.common_values().map(|(_, share)| share).sum::<f64>()).clamp(0.0, 1.0)
     }
 
     /// Returns the number of distinct values that are not common ones; at least 1.
@@ -57,13 +57,13 @@ impl<'a> KeyModel<'a> {
         if value.is_null() {
             return 0.0;
         }
-        let common: f64 = self.common().filter(|(own, _)| test.accepts(own, value)).map(|(_, share)| share).sum();
-        let rarest = self.common().last().map_or(1.0, |(_, share)| share);
+        let common: f64 = self.common_values().filter(|(own, _)| test.accepts(own, value)).map(|(_, share)| share).sum();
+        let rarest = self.common_values().last().map_or(1.0, |(_, share)| share);
         let one_rare = (self.rare_share() / self.rare_values()).min(rarest);
         let rare = match test.strategy {
             Strategy::Equal if common > 0.0 => 0.0,
             Strategy::Equal => one_rare,
-            Strategy::NotEqual if self.common().all(|(own, _)| test.accepts(own, value)) => {
+            Strategy::NotEqual if self.common_values().all(|(own, _)| test.accepts(own, value)) => {
                 self.rare_share() - one_rare
             }
             Strategy::NotEqual => self.rare_share(),
