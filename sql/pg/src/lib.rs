@@ -22,7 +22,7 @@
 //!   functions                  FlareDB's replacements for built-in functions, and the Host
 //!   query  catalog             analysed statements; the analyser's catalog
 //!   compat  ddl  extensions    workarounds for rupg; DDL as typed statements; CREATE EXTENSION
-//!   collation                  locales, and the keys that order texts in them
+//!   collation  relations       locales, and the keys that order texts in them; the list of system relations
 //!   parse  oids                the grammar; object ids
 //!   encoding                   the character encodings of clients
 //! ```
@@ -49,6 +49,7 @@ pub mod oids;
 mod parse;
 mod partition;
 mod query;
+pub mod relations;
 mod routine;
 mod runtime;
 pub mod tree;
@@ -73,7 +74,7 @@ pub use catalog::{
     analyzer_catalog::{AnalyzerCatalog, NewColumn, UniqueKey},
     authority, datetime,
     datetime::Zone,
-    languages, relations, session_snapshot,
+    languages, session_snapshot,
     session_snapshot::{SessionSnapshot, User},
     types,
 };

@@ -255,7 +255,7 @@ impl<'a> Runtime<'a> {
         let text = String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))?;
         match &*value {
             Value::Oid(relation) if oid == rupg_types::oid::REGCLASS => {
-                Ok(crate::catalog::system_regclass::output(*relation, self).unwrap_or(text))
+                Ok(crate::relations::regclass::output(*relation, self).unwrap_or(text))
             }
             Value::Oid(operator) if oid == rupg_types::oid::REGOPERATOR => self.with_operand_types(*operator, text),
             _ => Ok(text),
@@ -447,7 +447,7 @@ impl crate::parse::plpgsql::BodyEnv for Runtime<'_> {
         names.column_collation((table, at), own.ty).map(|own| own.oid).filter(|own| *own != crate::collation::DEFAULT)
     }
     fn system_table(&self, name: &str) -> Option<usize> {
-        crate::catalog::relations::place(crate::catalog::relations::PG_CATALOG, name)
+        crate::relations::place(crate::relations::PG_CATALOG, name)
     }
     fn custom_settings(&self) -> &std::collections::BTreeMap<String, String> {
         &self.facts.extensions

@@ -100,12 +100,17 @@ async fn split(node: &Node) {
     }
 }
 
+/// Returns the id of a node's store. Fails if PD does not list it yet.
+fn store_id(node: &Node) -> Result<String> {
+    let stores = node.ctl(&["store", "list"])?;
+    let store = stores.as_array().into_iter().flatten().find(|store| store["address"] == *node.address());
+    store.map(|store| store["id"].to_string()).ok_or_else(|| anyhow::anyhow!("no store has {}", node.address()))
+}
+
 /// Moves the leaders to the store of `target`, and waits until it has their graphs without a search.
 async fn transfer_leaders(target: &Node) {
     wait::until("the new leader has the graphs", LIMIT, || async {
-        let stores = target.ctl(&["store", "list"])?;
-        let store = stores.as_array().into_iter().flatten().find(|store| store["address"] == *target.address());
-        let store = store.map(|store| store["id"].to_string()).unwrap_or_default();
+        let store = store_id(target)?;
         for region in regions(target)? {
             target.ctl(&["region", "transfer-leader", &region, &store]).ok();
         }
@@ -115,14 +120,15 @@ async fn transfer_leaders(target: &Node) {
     .await;
 }
 
-/// Moves a replica of each of the table's regions to the new store 4, which has never had their entries.
-async fn move_replicas(node: &Node) {
+/// Moves a replica of each of the table's regions from the store of `source` to that of `target`.
+async fn move_replicas(source: &Node, target: &Node) {
     wait::until("the new store has a replica of each region", LIMIT, || async {
-        let listed = node.ctl(&["region", "list", "--table", "t"])?;
-        let is_moved = |region: &&serde_json::Value| region["peers"].to_string().contains("@s4\"");
+        let (from, to) = (store_id(source)?, store_id(target)?);
+        let listed = source.ctl(&["region", "list", "--table", "t"])?;
+        let is_moved = |region: &&serde_json::Value| region["peers"].to_string().contains(&format!("@s{to}\""));
         let mut unmoved = listed.as_array().into_iter().flatten().filter(|region| !is_moved(region));
         let Some(region) = unmoved.next().map(|region| region["id"].to_string()) else { return Ok(()) };
-        node.ctl(&["region", "move", &region, "--from", "3", "--to", "4"])?;
+        source.ctl(&["region", "move", &region, "--from", &from, "--to", &to])?;
         anyhow::bail!("region {region} is moving")
     })
     .await;
@@ -183,7 +189,7 @@ async fn searches_follow_their_snapshots_wherever_the_index_goes() {
     await_graphs(&cluster, &workload.model).await;
 
     let joined = cluster.join();
-    move_replicas(&cluster.nodes()[0]).await;
+    move_replicas(&cluster.nodes()[2], &cluster.nodes()[joined]).await;
     transfer_leaders(&cluster.nodes()[joined]).await;
     workload.run(&cluster).await;
 

@@ -14,10 +14,10 @@ use std::sync::{LazyLock, OnceLock};
 use rupg_sql::nodes::Node;
 
 use crate::{
-    catalog::{relations, relations::SystemRelation},
     compat::standard_domains::DOMAINS,
     oids::INFORMATION_SCHEMA_NAME,
     parse::{parsed::parse, walk::each_node},
+    relations::{self, SystemRelation},
 };
 
 /// The definition of a system view.

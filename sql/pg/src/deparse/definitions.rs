@@ -11,7 +11,7 @@ use rupg_types::Value;
 
 use crate::{
     Address, AnalyzerCatalog, SessionSnapshot,
-    catalog::{relations, session_types, types},
+    catalog::{session_types, types},
     deparse::{
         display::{Display, tidied},
         pretty,
@@ -24,6 +24,7 @@ use crate::{
         collate::Parentheses,
         parsed::{qualified, quoted},
     },
+    relations,
     runtime::Runtime,
 };
 

@@ -7,10 +7,7 @@ use rupg_func::{Call, Session};
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Record, Value, oid};
 
-use crate::{
-    catalog::{relations, types},
-    oids::INFORMATION_SCHEMA,
-};
+use crate::{catalog::types, oids::INFORMATION_SCHEMA, relations};
 
 /// The implementation of a helper such as `_pg_char_max_length`, which takes a type's oid and modifier.
 type OfType = fn(u32, i32, &dyn Session) -> Option<Value>;

@@ -16,13 +16,14 @@ use rupg_types::Value;
 
 use crate::{
     AnalyzerCatalog,
-    catalog::{relations, relations::SystemRelation, views},
+    catalog::views,
     oids,
     oids::{INFORMATION_SCHEMA_NAME, OWN, OWNER, PG_CATALOG, is_system},
     parse::{
         parsed::parse,
         walk::{each_node, each_query, each_relation},
     },
+    relations::{self, SystemRelation},
 };
 
 /// The attribute number of `tableoid`.

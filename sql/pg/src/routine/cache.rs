@@ -217,7 +217,7 @@ impl Routines {
         texts.extend(relations().any(|relation| relation.columns.is_empty()).then(|| "regclass".to_owned()));
         let mut names = session.routine_names(&self.callers_names, &texts)?;
         for place in relations().filter_map(|relation| oids::system_place(relation.oid)?.checked_sub(oids::OWN)) {
-            if (place as usize) < crate::catalog::relations::all().len() {
+            if (place as usize) < crate::relations::all().len() {
                 let names = Arc::make_mut(&mut names);
                 names.add_own(place as usize)?;
                 names.forget_types();

@@ -244,7 +244,7 @@ impl AnalyzerCatalog {
     /// 42704 or 42883 for an unknown name.
     pub fn input(&self, oid: u32, text: &str, facts: &SessionSnapshot) -> Result<Value> {
         let runtime = Runtime::naming(facts, self);
-        crate::catalog::system_regclass::input(oid, text, rupg_func::input(oid, text, -1, &runtime), &runtime)
+        crate::relations::regclass::input(oid, text, rupg_func::input(oid, text, -1, &runtime), &runtime)
     }
     /// Returns the binary form of a value whose type needs this catalog, such as a row that contains table rows.
     pub fn send(&self, oid: u32, value: &Value) -> Result<Vec<u8>> {

@@ -53,7 +53,7 @@ pub(crate) fn input(of: u32, text: &str, type_mod: i32, session: &dyn Session) -
     if !needs_own_input(of, session) {
         crate::parse::number_syntax::check_input(of, text, session)?;
         let parsed = rupg_func::input(of, text, type_mod, session);
-        let value = crate::catalog::system_regclass::input(of, text, parsed, session)?;
+        let value = crate::relations::regclass::input(of, text, parsed, session)?;
         return crate::parse::input_values::checked(of, text, value);
     }
     let (of, type_mod) = rupg_analyze::types::base_typmod(of, type_mod);

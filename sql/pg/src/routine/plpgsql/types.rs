@@ -10,10 +10,10 @@ use rupg_types::{Record, Value, oid};
 use crate::{
     Column, Statement,
     analyze::privileges::Authorship,
-    catalog::relations,
     compat::{column_definitions::Field, nested_domains, pg15},
     eval::{RowEnvironment, Scalar, fast_path},
     extensions::base_type::forms,
+    relations,
     routine::frame::Frame,
 };
 

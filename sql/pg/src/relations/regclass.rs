@@ -7,7 +7,7 @@ use rupg_common::{Result, SqlState};
 use rupg_func::Session;
 use rupg_types::{Value, oid};
 
-use super::relations::{self, PG_CATALOG, SystemRelation};
+use super::{PG_CATALOG, SystemRelation};
 use crate::oids;
 
 /// Corrects `parsed`, the rupg library's result for the input `text` of the type `of`. Changes only a `regclass`.
@@ -27,20 +27,20 @@ pub(crate) fn input(of: u32, text: &str, parsed: Result<Value>, session: &dyn Se
 
 /// Returns the text form of the `regclass` with this oid, if it is one of these relations.
 pub(crate) fn output(oid: u32, session: &dyn Session) -> Option<String> {
-    let relation = relations::all().iter().find(|known| known.oid == oid && !relations::is_known(known.name))?;
+    let relation = super::all().iter().find(|known| known.oid == oid && !super::is_known(known.name))?;
     let is_visible = relation.schema == PG_CATALOG || session.schemas().iter().any(|own| own == relation.schema);
     Some(if is_visible { relation.name.to_owned() } else { format!("{}.{}", relation.schema, relation.name) })
 }
 
 fn with_internal_oid(internal: u32) -> Option<&'static SystemRelation> {
-    relations::all().get(oids::system_place(internal)?.checked_sub(oids::OWN)? as usize)
+    super::all().get(oids::system_place(internal)?.checked_sub(oids::OWN)? as usize)
 }
 
 fn with_name(text: &str, session: &dyn Session) -> Option<&'static SystemRelation> {
     match &rupg_types::qualified_name_list(text).ok()?[..] {
-        [name] => relations::named(PG_CATALOG, name)
-            .or_else(|| session.schemas().iter().find_map(|schema| relations::named(schema, name))),
-        [.., schema, name] => relations::named(schema, name),
+        [name] => super::named(PG_CATALOG, name)
+            .or_else(|| session.schemas().iter().find_map(|schema| super::named(schema, name))),
+        [.., schema, name] => super::named(schema, name),
         [] => None,
     }
 }

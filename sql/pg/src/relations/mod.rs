@@ -5,9 +5,11 @@
 //!   FROM "pg_catalog 15".pg_database      analysed: an ordinary table, in a schema that no statement can name
 //! ```
 //!
-//! The system views are defined in `views`.
+//! The system views are defined in `catalog::views`.
 //!
-//! The executor supplies the rows of these tables, as it does for a user's table ([`crate::query::system`]).
+//! The executor supplies the rows of these tables, as it does for a user's table (`query::system`).
+
+pub(crate) mod regclass;
 
 use std::sync::LazyLock;
 
