@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use anyhow::ensure;
+use anyhow::{Result, ensure};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tests::{
@@ -75,11 +75,11 @@ impl Workload {
     }
 }
 
-async fn graph_bytes(node: &Node) -> anyhow::Result<f64> {
+async fn graph_bytes(node: &Node) -> Result<f64> {
     Ok(crate::metrics::scrape(node).await?["flaredb_vector_graph_bytes"])
 }
 
-fn regions(node: &Node) -> anyhow::Result<Vec<String>> {
+fn regions(node: &Node) -> Result<Vec<String>> {
     let listed = node.ctl(&["region", "list", "--table", "t"])?;
     Ok(listed.as_array().into_iter().flatten().map(|region| region["id"].to_string()).collect())
 }
