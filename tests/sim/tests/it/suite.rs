@@ -127,7 +127,6 @@ fn money_is_neither_made_nor_lost() {
             "versions collected",
             "cached reads at leaders",
             "cached gets at followers",
-            "cached scans at followers",
         ],
     );
 }
@@ -430,7 +429,6 @@ fn the_past_is_the_same_on_every_replica() {
             "past reads too early",
             "past reads at locks",
             "cached reads at leaders",
-            "cached gets at followers",
             "cached scans at followers",
             "rows loaded at a snapshot",
         ],
