@@ -88,3 +88,11 @@ ALTER TABLE ONLY keyed ADD PRIMARY KEY (a);
 INSERT INTO keyed VALUES (1) ON CONFLICT (a) DO NOTHING;
 CREATE TEMP TABLE scratch (a int);
 SELECT nspname = pg_my_temp_schema()::regnamespace::text AS shown, nspname::text::regnamespace = oid AS found FROM pg_namespace WHERE oid = pg_my_temp_schema();
+-- TRUNCATE makes an invalid index valid, unless it is unique.
+CREATE TABLE ratio (v int);
+INSERT INTO ratio VALUES (0), (0);
+CREATE INDEX CONCURRENTLY ratio_inverse ON ratio ((1 / v));
+CREATE UNIQUE INDEX CONCURRENTLY ratio_unique ON ratio (v);
+TRUNCATE ratio;
+SELECT indexrelid::regclass, indisvalid FROM pg_index WHERE indrelid = 'ratio'::regclass ORDER BY 1;
+INSERT INTO ratio VALUES (0);

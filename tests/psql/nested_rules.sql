@@ -12,7 +12,9 @@ CREATE FUNCTION lies() RETURNS void STABLE LANGUAGE sql AS 'DELETE FROM item';
 SELECT * FROM add(1, 'one');
 SELECT add_row((2, 'two'));
 SELECT early(3);
+\set SHOW_CONTEXT never
 SELECT lies();
+\set SHOW_CONTEXT errors
 SELECT * FROM log ORDER BY 1, 2;
 SELECT pg_get_function_sqlbody('early'::regproc);
 CREATE VIEW shown AS SELECT DISTINCT id, upper(name) AS name FROM item;

@@ -8,7 +8,7 @@ use catalog::{
 };
 use pg::ddl::Truncate;
 
-use super::{PendingDdl, foreign_key, sequence};
+use super::{PendingDdl, foreign_key, index, sequence};
 use crate::gateway::Gateway;
 
 /// Returns the tables that a TRUNCATE empties, and a notice for each table that CASCADE adds.
@@ -46,6 +46,12 @@ pub async fn truncate(
     for table in tables {
         let mut new = foreign_key::next(&table);
         new.reset_storage(gateway.new_ids(1).await?);
+        // An invalid index is complete for an empty table. As in PostgreSQL, a unique one still needs REINDEX.
+        let plain = table.indexes.iter().map(|index| (index.id, index.public || index.unique));
+        let computed = table.expression_indexes.iter().map(|index| (index.id, index.public || index.unique));
+        for (id, _) in plain.chain(computed).filter(|(_, stays)| !stays) {
+            index::set_state(&mut new, id, true, false);
+        }
         pending.replace_storage(table.storage_id, Arc::new(new));
         if truncate.restart_identity {
             sequence::restart_owned(gateway, pending, table.id).await?;
