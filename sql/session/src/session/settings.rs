@@ -421,6 +421,10 @@ fn place(name: &str) -> SqlResult<SettingSlot> {
     if is_custom_name(&lower) && !lower.starts_with("flaredb.") {
         return Ok(SettingSlot::Custom(lower));
     }
+    // `pg_settings` must not list this setting, because pg_dump would then set it.
+    if lower == "restrict_nonsystem_relation_kind" {
+        return Err(SqlError::unsupported(format!("the setting {lower}")));
+    }
     Err(unrecognized(name))
 }
 

@@ -62,7 +62,9 @@ async fn disagreement(local: &kv::local::LocalKv) -> Option<String> {
             if let Some(shared) = shared(&index, &found) {
                 return Some(shared);
             }
-            if found != expected {
+            // A concurrent build that has failed leaves an invalid index, which may lack entries.
+            let is_subset = found.iter().all(|(key, value)| expected.get(key) == Some(value));
+            if !is_subset || (found.len() < expected.len() && table.is_valid_index(index.descriptor.id)) {
                 let name = &index.descriptor.name;
                 return Some(format!("{name} has {} entries for {} rows, or others", found.len(), rows.len()));
             }
