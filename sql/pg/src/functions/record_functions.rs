@@ -5,7 +5,7 @@ use rupg_common::{Error, Result};
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Record, Value, oid};
 
-use crate::Host;
+use crate::{Host, parse::parsed::not_yet};
 
 /// The `pg_proc.oid` of `pg_get_publication_tables`.
 pub(crate) const PUBLICATION_TABLES: u32 = 6119;
@@ -31,29 +31,13 @@ pub(crate) fn signature(row: &ProcRow) -> ProcRow {
 
 /// Runs one of the functions in [`OIDS`], and returns its records.
 pub(crate) fn call(function: u32, arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
-    if let (PUBLICATION_TABLES, [Value::Array(names)]) = (function, arguments) {
-        return tables_of_each(names.values.iter().flatten(), host);
+    // With the schema, the analyser finds the form of PostgreSQL 16, which has other arguments and columns.
+    if matches!((function, arguments), (PUBLICATION_TABLES, [Value::Array(_)])) {
+        return Err(not_yet("pg_get_publication_tables with a schema in its name"));
     }
     let row = builtin::proc_by_oid(function).map(signature);
     let row = row.ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
     let types = row.allargtypes.unwrap_or_default().get(row.argtypes.len()..).unwrap_or_default();
     let record = |values: Vec<Value>| Value::Record(Box::new(Record::new(types.to_vec(), values)));
     Ok(host.rows(row.name, arguments)?.into_iter().map(record).collect())
-}
-
-/// Runs `pg_catalog.pg_get_publication_tables`. With the schema, the analyser finds the form of PostgreSQL 16, which
-/// takes several names and returns the publication's oid first.
-fn tables_of_each<'a>(names: impl Iterator<Item = &'a Value>, host: &dyn Host) -> Result<Vec<Value>> {
-    let mut records = Vec::new();
-    for name in names {
-        let list = |values: Vec<Option<Value>>| Value::Array(Box::new(crate::Array::one(values)));
-        let reference = [Value::text("publication"), list(vec![Some(name.clone())]), list(Vec::new())];
-        let publication = host.rows("pg_get_object_address", &reference)?.concat().into_iter().nth(1);
-        for row in host.rows("pg_get_publication_tables", std::slice::from_ref(name))? {
-            let types = vec![oid::OID, oid::OID, oid::INT2VECTOR, oid::PG_NODE_TREE];
-            let values = publication.iter().cloned().chain(row).collect();
-            records.push(Value::Record(Box::new(Record::new(types, values))));
-        }
-    }
-    Ok(records)
 }

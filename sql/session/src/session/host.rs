@@ -100,6 +100,12 @@ impl Backend for SessionHost<'_> {
             return Ok(Arc::new(rows));
         }
         let (snapshot, facts) = (session.snapshot(), session.shared_facts());
+        if matches!(&scan.relation, SystemRelation::Table { name, .. } if name == "pg_shdepend") {
+            let others = snapshot.databases().filter(|other| other.id != session.backend.database.id);
+            let mut databases = vec![Arc::clone(&snapshot)];
+            databases.extend(others.map(|other| session.catalog.of(other.id)));
+            return self.guard.block_on(Box::pin(crate::system_rows::pg_shdepend(&databases, txn)))?;
+        }
         let rows = crate::system_rows::of_scan(scan, &snapshot, &facts, &session.backend.sequences, txn);
         self.guard.block_on(Box::pin(rows))?
     }

@@ -93,13 +93,6 @@ impl Session {
             "pg_hba_file_rules" => {
                 pg_hba_file_rules(&login::rules_in_force(self.snapshot().roles(), self.gateway.is_trusting())?)
             }
-            "pg_shdepend" => {
-                let (own, id) = (self.snapshot(), self.backend.database.id);
-                let others = Vec::from_iter(
-                    own.databases().filter(|other| other.id != id).map(|other| self.catalog.of(other.id)),
-                );
-                catalog::system::pg_shdepend::rows(&[vec![own], others].concat())?
-            }
             "pg_file_settings" => pg_file_settings(self.snapshot().roles()),
             "pg_cursors" => self.pg_cursors(),
             _ => return Ok(None),

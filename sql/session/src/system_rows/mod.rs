@@ -18,6 +18,18 @@ use planner::plan::{SystemRelation, SystemScan};
 
 use crate::{cluster, sequence::Sequences};
 
+/// Returns `pg_shdepend`, given the catalog of each database.
+pub async fn pg_shdepend(databases: &[Arc<CatalogSnapshot>], txn: &kv::Txn) -> SqlResult<Arc<SystemTable>> {
+    let mut rows = system::pg_shdepend::rows(databases)?;
+    for snapshot in databases {
+        let objects = LargeObjects::new(txn.clone(), snapshot.searched().database);
+        if let Some(extended) = large_objects::with_roles(&rows, &objects, snapshot).await? {
+            rows = extended;
+        }
+    }
+    Ok(Arc::new(rows))
+}
+
 /// Returns all rows of the system table, system view or sequence that `scan` reads. Fails with 0A000 for a system table
 /// that FlareDB does not implement.
 pub async fn of_scan(
@@ -65,9 +77,6 @@ pub async fn of_scan(
     }
     let table = system::table(snapshot, schema, name)?;
     let table = table.ok_or_else(|| SqlError::unsupported(format!("{schema}.{name}")))?;
-    if name == "pg_shdepend" {
-        return Ok(large_objects::with_roles(&table, &objects(), snapshot).await?.map_or(table, Arc::new));
-    }
     if name == "pg_description" {
         return Ok(large_objects::with_comments(&table, &objects()).await?.map_or(table, Arc::new));
     }
