@@ -69,3 +69,31 @@ BEGIN;
 SELECT open_from(4);
 FETCH ALL c;
 COMMIT;
+-- After a savepoint too, FOR UPDATE skips the rows that have changed by the time of their FETCH.
+CREATE TABLE jobs (id int PRIMARY KEY, state int);
+INSERT INTO jobs SELECT n, 0 FROM generate_series(1, 6) n;
+BEGIN;
+DECLARE c CURSOR FOR SELECT * FROM jobs ORDER BY id FOR UPDATE;
+SAVEPOINT s;
+UPDATE jobs SET state = 1 WHERE id IN (1, 3);
+FETCH c;
+UPDATE jobs SET state = 2 WHERE CURRENT OF c RETURNING *;
+ROLLBACK TO s;
+UPDATE jobs SET state = 3 WHERE CURRENT OF c RETURNING *;
+DELETE FROM jobs WHERE id = 4;
+FETCH 2 c;
+SELECT 1 / 0;
+ROLLBACK TO s;
+FETCH ALL c;
+COMMIT;
+DO $$
+DECLARE job jobs;
+BEGIN
+    FOR job IN SELECT * FROM jobs ORDER BY id FOR UPDATE LOOP
+        BEGIN
+            UPDATE jobs SET state = 12 / (job.id % 3) WHERE id = job.id;
+        EXCEPTION WHEN division_by_zero THEN NULL;
+        END;
+    END LOOP;
+END $$;
+SELECT * FROM jobs ORDER BY id;

@@ -1,6 +1,14 @@
 //! The properties of a plan that decide what a cursor over it may do (PostgreSQL manual, DECLARE).
 
-use super::{Node, NodeKind};
+use super::{Node, NodeKind, Plan};
+
+impl Plan {
+    /// For a plan that locks rows, returns whether it may lock some before a cursor fetches them. Below a LIMIT, in a
+    /// subquery or in a WITH query, rows are locked in batches.
+    pub fn may_lock_ahead(&self) -> bool {
+        !self.ctes.is_empty() || self.root.inputs().into_iter().any(Node::has_row_locking)
+    }
+}
 
 impl Node {
     /// Returns whether PostgreSQL could run such a plan backward. It reads the rows of a table, a sort or a function in
@@ -43,6 +51,10 @@ impl Node {
                 | NodeKind::Limit(_)
                 | NodeKind::Append(_)
         )
+    }
+
+    fn has_row_locking(&self) -> bool {
+        matches!(*self.kind, NodeKind::LockRows(_)) || self.inputs().into_iter().any(Node::has_row_locking)
     }
 
     fn stores_rows(&self) -> bool {

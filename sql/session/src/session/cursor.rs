@@ -316,11 +316,12 @@ impl Session {
     }
 
     /// Reads and stores the remaining rows of the cursors that ROLLBACK TO would break. Called before setting a
-    /// savepoint. This affects cursors that lock rows, or read a table that this transaction has created or rewritten.
+    /// savepoint. This affects cursors that lock rows ahead of their FETCH, or read a table that this transaction has
+    /// created or rewritten.
     pub(super) async fn materialize_cursors(&mut self) -> SqlResult<()> {
         let (catalog, pending) = (self.snapshot(), self.open(false)?.pending.clone());
         let unpublished = pending.as_ref().map_or(&[][..], |pending| &pending.unpublished);
-        self.materialize_where(|portal| portal.plan.locks_rows() || portal.still_reads(unpublished, &catalog)).await
+        self.materialize_where(|portal| portal.may_lock_ahead() || portal.still_reads(unpublished, &catalog)).await
     }
 
     async fn materialize_where(&mut self, is_wanted: impl Fn(&Portal) -> bool) -> SqlResult<()> {

@@ -166,6 +166,12 @@ impl Portal {
         let mut tables = self.plan.tables.iter().filter_map(|(id, _)| catalog.by_id(*id));
         is_reading && tables.any(|table| storage_ids.contains(&table.storage_id))
     }
+    /// Returns whether the portal's running query may lock rows before they are fetched.
+    pub(super) fn may_lock_ahead(&self) -> bool {
+        let Progress::Running(running) = &self.progress else { return false };
+        let Source::Query(source) = &running.source else { return false };
+        self.plan.locks_rows() && source.running.as_ref().is_some_and(|query| query.executor.plan().may_lock_ahead())
+    }
     /// Returns the portal's row source, if it has started in the executor.
     pub(super) fn query_rows(&mut self) -> Option<&mut QueryRows> {
         let Progress::Running(running) = &mut self.progress else { return None };
