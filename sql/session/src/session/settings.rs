@@ -165,6 +165,7 @@ const ROWS: &[Row] = &[
     row("plan_cache_mode", "auto", Kind::OneOf(&["auto", "force_generic_plan", "force_custom_plan"]), false),
     row(STATISTICS_TARGET, "100", Kind::Integer(1, 10_000), false),
     row(FETCH_CONSISTENCY, "cache", Kind::OneOf(&["none", "cache", "snapshot"]), false),
+    row("track_counts", "on", Kind::DefaultOnly, false),
     row("track_functions", "none", Kind::OneOf(&["none", "pl", "all"]), false),
     row(SEED, "unavailable", Kind::Seed, false),
     row("deadlock_timeout", "1s", Kind::PositiveDuration, false),
@@ -420,6 +421,10 @@ fn place(name: &str) -> SqlResult<SettingSlot> {
     let lower = name.to_lowercase();
     if is_custom_name(&lower) && !lower.starts_with("flaredb.") {
         return Ok(SettingSlot::Custom(lower));
+    }
+    // `pg_settings` must not list this setting, because pg_dump would then set it.
+    if lower == "restrict_nonsystem_relation_kind" {
+        return Err(SqlError::unsupported(format!("the setting {lower}")));
     }
     Err(unrecognized(name))
 }
