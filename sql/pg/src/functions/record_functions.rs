@@ -31,9 +31,9 @@ pub(crate) fn signature(row: &ProcRow) -> ProcRow {
 
 /// Runs one of the functions in [`OIDS`], and returns its records.
 pub(crate) fn call(function: u32, arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
-    // With the schema, the analyser finds the form of PostgreSQL 16, which has other arguments and columns.
+    // The analyser finds the form of PostgreSQL 16, which has other arguments and columns.
     if matches!((function, arguments), (PUBLICATION_TABLES, [Value::Array(_)])) {
-        return Err(not_yet("pg_get_publication_tables with a schema in its name"));
+        return Err(not_yet("the function pg_get_publication_tables"));
     }
     let row = builtin::proc_by_oid(function).map(signature);
     let row = row.ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
