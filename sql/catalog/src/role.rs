@@ -333,7 +333,9 @@ impl Roles {
     /// superuser can log in by SCRAM with a password that never expires.
     pub fn let_somebody_in(&self) -> bool {
         let lasts = |role: &Role| role.valid_until_us.is_none_or(|until| until == i64::MAX);
-        let can = |role: &Role| role.verifier.is_some() && !role.has_md5_password() && role.can_login && role.superuser && lasts(role);
+        let can = |role: &Role| {
+            role.verifier.is_some() && !role.has_md5_password() && role.can_login && role.superuser && lasts(role)
+        };
         !self.has_passwords() || self.all.iter().any(can)
     }
 }

@@ -353,7 +353,8 @@ pub fn without_passwords(text: &str) -> &str {
 /// assemble its statements at run time, so only its words can tell.
 fn sets_password(code: &str) -> bool {
     let code = code.to_ascii_lowercase().replace("\\n", " ");
-    let words = Vec::from_iter(code.split(|letter: char| !letter.is_ascii_alphabetic()).filter(|word| !word.is_empty()));
+    let words =
+        Vec::from_iter(code.split(|letter: char| !letter.is_ascii_alphabetic()).filter(|word| !word.is_empty()));
     let is_role_statement = |pair: &[&str]| matches!(pair, ["create" | "alter", "role" | "user" | "group"]);
     words.contains(&"password") && words.windows(2).any(is_role_statement)
 }

@@ -13,7 +13,8 @@ pub(crate) fn rows() -> Vec<Value> {
 fn record(line: &str) -> Option<Value> {
     let fields = Vec::from_iter(line.split(','));
     let [table, columns, referenced, keys, is_array, is_optional] = fields[..] else { return None };
-    let names = |list: &str| Value::Array(Box::new(Array::one(list.split(' ').map(|name| Some(Value::text(name))).collect())));
+    let names =
+        |list: &str| Value::Array(Box::new(Array::one(list.split(' ').map(|name| Some(Value::text(name))).collect())));
     let (table, referenced) = (Value::Oid(table.parse().ok()?), Value::Oid(referenced.parse().ok()?));
     let flags = [is_array, is_optional].map(|flag| Value::Bool(flag == "t"));
     let values = [table, names(columns), referenced, names(keys)].into_iter().chain(flags).collect();

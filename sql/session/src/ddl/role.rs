@@ -374,7 +374,9 @@ fn set(
         Some(Password::Removed) => role.verifier = None,
         Some(Password::Said(password)) => {
             role.verifier = stored_password(password, &role.name, settings.hashes_by_md5);
-            notices.extend(role.verifier.is_none().then(|| notice("empty string is not a valid password, clearing password")));
+            notices.extend(
+                role.verifier.is_none().then(|| notice("empty string is not a valid password, clearing password")),
+            );
         }
     }
     if role.oid == POSTGRES_OID && !role.superuser {
@@ -424,7 +426,8 @@ fn rename(catalog: &CatalogSnapshot, roles: &mut Roles, (name, to): (&str, &str)
     let renamed = existing(roles, name)?;
     renamed.name = to.to_owned();
     let cleared = renamed.verifier.take_if(|_| role.has_md5_password());
-    Ok(cleared.map(|_| SqlError::notice(Severity::Notice, SqlState::SUCCESS, "MD5 password cleared because of role rename")))
+    Ok(cleared
+        .map(|_| SqlError::notice(Severity::Notice, SqlState::SUCCESS, "MD5 password cleared because of role rename")))
 }
 
 fn drop_role(

@@ -17,7 +17,10 @@ pub mod throttle;
 mod verifier;
 
 use self::rules::{BadRule, ClientCert, Method, Rule};
-pub use self::{rules::LoginRequest, verifier::{Md5Hash, Verifier}};
+pub use self::{
+    rules::LoginRequest,
+    verifier::{Md5Hash, Verifier},
+};
 use catalog::{
     Role, Roles,
     error::{SqlError, SqlResult, SqlState},
@@ -91,7 +94,9 @@ fn password_of(roles: &Roles, user: &str, method: Method, now_us: i64) -> Requir
     let stored = roles.named(user).filter(counts).and_then(|role| role.verifier.as_deref()).unwrap_or_default();
     match Md5Hash::parse(stored).filter(|_| method == Method::Md5) {
         Some(hash) => RequiredCredential::Md5Password(hash),
-        None => RequiredCredential::Password(stored.parse().unwrap_or_else(|_| Verifier::of_nobody(user, &roles.secret))),
+        None => {
+            RequiredCredential::Password(stored.parse().unwrap_or_else(|_| Verifier::of_nobody(user, &roles.secret)))
+        }
     }
 }
 

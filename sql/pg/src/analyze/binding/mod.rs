@@ -33,7 +33,8 @@ mod sites;
 pub(crate) mod source;
 
 pub use expression::{
-    TextKind, called_function, columns_of, has_subquery, is_untyped_literal, needs_session, rename_column, same_expression,
+    TextKind, called_function, columns_of, has_subquery, is_untyped_literal, needs_session, rename_column,
+    same_expression,
 };
 pub use object::{BoundObject, standard_body};
 pub use references::Fingerprint;

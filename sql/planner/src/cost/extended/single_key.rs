@@ -57,7 +57,8 @@ impl<'a> KeyModel<'a> {
         if value.is_null() {
             return 0.0;
         }
-        let common: f64 = self.common_values().filter(|(own, _)| test.accepts(own, value)).map(|(_, share)| share).sum();
+        let common: f64 =
+            self.common_values().filter(|(own, _)| test.accepts(own, value)).map(|(_, share)| share).sum();
         let rarest = self.common_values().last().map_or(1.0, |(_, share)| share);
         let one_rare = (self.rare_share() / self.rare_values()).min(rarest);
         let rare = match test.strategy {
