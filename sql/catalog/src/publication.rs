@@ -13,7 +13,7 @@ use crate::{
 
 /// How a publication includes the changes of a table.
 #[derive(Clone, Copy, Debug)]
-pub struct Inclusion<'a> {
+pub struct PublicationMembership<'a> {
     /// The table as whose changes they are published: the table itself, or a partitioned ancestor.
     pub published_as: &'a Table,
     /// The column list and row filter of `published_as`, if the publication lists it.
@@ -74,7 +74,7 @@ impl CatalogSnapshot {
     }
 
     /// Returns how a publication includes the table with this id; `None` if it does not.
-    pub fn inclusion(&self, publication: &Object, table: u32) -> Option<Inclusion<'_>> {
+    pub fn inclusion(&self, publication: &Object, table: u32) -> Option<PublicationMembership<'_>> {
         let (id, parameters) = (publication.id, publication.publication()?);
         // During REFRESH, only its query tells a materialized view from a table.
         let table = self.by_id(table).filter(|table| table.is_publishable() && self.query_of(table.id).is_none())?;
@@ -83,7 +83,7 @@ impl CatalogSnapshot {
         };
         let topmost = std::iter::successors(Some(table), |own| self.partitioned(own.id)).filter(is_member).last()?;
         let published_as = if parameters.via_root { topmost } else { table };
-        Some(Inclusion { published_as, listed: self.listed_table(id, published_as.id) })
+        Some(PublicationMembership { published_as, listed: self.listed_table(id, published_as.id) })
     }
 
     /// Returns the tables under whose names a publication publishes changes, each with the column list and row filter

@@ -11,7 +11,7 @@ use rupg_types::{Value, oid};
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     analyze::{
-        binding::{BoundRules, Product},
+        binding::{BoundRules, ProductQuery},
         compat::column_privileges,
         privileges,
         privileges::Authorship,
@@ -292,13 +292,13 @@ impl Statement {
             return Ok(Some((
                 vec![(statement, product.sets_tag)],
                 with.parameter_types,
-                Product::copy_error(&[product]),
+                ProductQuery::copy_error(&[product]),
             )));
         }
         let returning = rules.take_returning(node.to_mut(), &parameters).map_err(pg15::worded)?;
         let Some(mut products) = rules.rewrite(&node).map_err(pg15::worded)? else { return Ok(None) };
         returning.iter().try_for_each(|clause| clause.attach(&mut products))?;
-        let statement = |product: &Product| {
+        let statement = |product: &ProductQuery| {
             let query = rules.analyse(|runtime| product.analyse(runtime, &parameters));
             let mut query = query.map_err(pg15::worded)?;
             let authorship = rules.assign_privileges(&node, product, &mut query)?;
@@ -313,7 +313,7 @@ impl Statement {
         // Take the parameter types from the original statement, because the rules may drop every use of a parameter.
         let original = rupg_analyze::analyze(&node, &Runtime::naming(facts, &names), &parameters);
         let types = original.map_or_else(|_| declared.to_vec(), |query| query.params);
-        Ok(Some((statements, types, Product::copy_error(&products))))
+        Ok(Some((statements, types, ProductQuery::copy_error(&products))))
     }
 
     fn analysed(

@@ -88,7 +88,7 @@ pub async fn create(
     Box::pin(super::exclusion::add_declared(place.gateway, pending, declared, place.transaction)).await?;
     let notices = Box::pin(create_indexes(place, pending, &all.indexes)).await?;
     if let (Some(parent), Some(_)) = (parents.first(), &create.bound) {
-        let occasion = super::partition_index::Occasion::NewPartition;
+        let occasion = super::partition_index::IndexCloneReason::NewPartition;
         Box::pin(super::partition_index::inherit(place, pending, (table.id, parent.id), occasion)).await?;
     }
     Ok(notices)
@@ -505,7 +505,7 @@ pub async fn attach(
         _ => check_attachable(pending, partition, table),
     }?;
     enter(place, pending, (partition, false), std::slice::from_ref(table), Some(bound)).await?;
-    let occasion = super::partition_index::Occasion::Attach;
+    let occasion = super::partition_index::IndexCloneReason::Attach;
     Box::pin(super::partition_index::inherit(place, pending, (partition.id, table.id), occasion)).await?;
     for member in Vec::from_iter(pending.catalog.descendants(partition.id).into_iter().cloned()) {
         let now = |pending: &PendingDdl| pending.catalog.by_id(member.id).unwrap_or(&member).clone();

@@ -29,7 +29,7 @@ use super::{
 
 /// Why a partition needs an index for one of its parent's.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Occasion {
+pub(super) enum IndexCloneReason {
     /// The parent's index is new. An invalid index of the partition will do, and makes the parent's invalid.
     NewIndex,
     /// The partition was just created, with copies of the parent's indexes.
@@ -156,7 +156,8 @@ pub(super) fn extend<'a>(
                 change(pending, &partition, |new| new.store_index_links(&links));
             }
             for above in added.clone() {
-                let is_valid = !only && provide(place, pending, (id, before.id), above, Occasion::NewIndex).await?;
+                let is_valid =
+                    !only && provide(place, pending, (id, before.id), above, IndexCloneReason::NewIndex).await?;
                 if !is_valid && is_recorded && !incomplete.contains(&above) {
                     incomplete.push(above);
                 }
@@ -175,7 +176,7 @@ pub(super) async fn inherit(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
     (table, parent): (u32, u32),
-    occasion: Occasion,
+    occasion: IndexCloneReason,
 ) -> SqlResult<()> {
     if is_recorded(place).await? {
         let partition = current(pending, table)?;
@@ -195,7 +196,7 @@ async fn provide(
     pending: &mut PendingDdl,
     (table, parent): (u32, u32),
     above: u32,
-    occasion: Occasion,
+    occasion: IndexCloneReason,
 ) -> SqlResult<bool> {
     let (table, parent) = (current(pending, table)?, current(pending, parent)?);
     let (links, old) = (index_links(&pending.catalog, &table), table.index_ids());
@@ -203,7 +204,7 @@ async fn provide(
         links.iter().all(|link| link.own != own || link.above == above)
             && matches(&table, &parent, IndexLink { own, above })
             && (table.is_key_index(own) || !parent.is_key_index(above))
-            && (table.is_valid_index(own) || occasion != Occasion::Attach)
+            && (table.is_valid_index(own) || occasion != IndexCloneReason::Attach)
             && nullable_key(&table, &parent, above).is_none()
     });
     if found.is_none() {
@@ -213,7 +214,7 @@ async fn provide(
     let table = current(pending, table.id)?;
     let own = found.or_else(|| table.index_ids().into_iter().find(|id| !old.contains(id)));
     let own = own.ok_or_else(|| SqlError::internal("a partition has not got its index"))?;
-    add_link(pending, &table, IndexLink { own, above }, found.is_none() || occasion == Occasion::NewPartition);
+    add_link(pending, &table, IndexLink { own, above }, found.is_none() || occasion == IndexCloneReason::NewPartition);
     Ok(table.is_valid_index(own))
 }
 

@@ -12,13 +12,13 @@ const WRITES: [Counter; 3] = [Counter::Inserted, Counter::Updated, Counter::Dele
 
 /// The counts of a transaction or a subtransaction, without those of its open subtransactions.
 #[derive(Debug, Default)]
-struct Level {
+struct SubtransactionCounts {
     counts: BTreeMap<(Counter, u32), u64>,
     /// For each table that this level has truncated, by its oid: the counts of [`WRITES`] before the first TRUNCATE.
     truncated: BTreeMap<u32, [u64; 3]>,
 }
 
-impl Level {
+impl SubtransactionCounts {
     fn add(&mut self, counter: Counter, oid: u32, count: u64) {
         let own = self.counts.entry((counter, oid)).or_default();
         *own = own.wrapping_add(count);
@@ -51,14 +51,14 @@ pub struct SessionCounters {
     /// The oid of the session's database.
     database: u32,
     /// The transaction, and then the subtransaction that each of its savepoints has begun. Never empty.
-    levels: Mutex<Vec<Level>>,
+    levels: Mutex<Vec<SubtransactionCounts>>,
 }
 
 impl SessionCounters {
     /// Counts a new session in the database with this oid. `node` are the counters of its gateway.
     pub fn new(node: Arc<Counters>, database: u32) -> Self {
         node.add(Counter::Sessions, database, 1);
-        SessionCounters { node, database, levels: Mutex::new(vec![Level::default()]) }
+        SessionCounters { node, database, levels: Mutex::new(vec![SubtransactionCounts::default()]) }
     }
 
     /// Adds to a counter of the object `oid`.
@@ -105,7 +105,7 @@ impl SessionCounters {
     pub fn begin_subtransaction(&self, savepoints: usize) {
         let mut levels = self.levels.lock();
         let count = levels.len().max(savepoints + 1);
-        levels.resize_with(count, Level::default);
+        levels.resize_with(count, SubtransactionCounts::default);
     }
 
     /// Ends the subtransactions of all but the first `kept` savepoints.
@@ -113,7 +113,7 @@ impl SessionCounters {
         self.merge(&mut self.levels.lock(), kept, committed);
     }
 
-    fn merge(&self, levels: &mut Vec<Level>, kept: usize, committed: bool) {
+    fn merge(&self, levels: &mut Vec<SubtransactionCounts>, kept: usize, committed: bool) {
         while levels.len() > kept + 1
             && let Some(mut inner) = levels.pop()
             && let Some(outer) = levels.last_mut()

@@ -14,7 +14,7 @@ use super::distribution::{self, Distribution, NULL, RankedValues};
 
 /// The kinds of statistics that an object collects, beside the distribution of each key.
 #[derive(Clone, Copy, Debug)]
-pub struct Kinds {
+pub struct StatisticsKinds {
     /// `ndistinct`: the number of distinct combinations of each set of keys.
     pub distinct: bool,
     /// `dependencies`: how far some keys determine another.
@@ -83,7 +83,7 @@ pub struct MultivariateStatistics {
 }
 
 /// The sampled rows, grouped by the values of some keys.
-struct Groups {
+struct SampleGroups {
     /// The number of each row's group.
     of_row: Vec<usize>,
     /// The number of rows in each group.
@@ -92,15 +92,15 @@ struct Groups {
     first_rows: Vec<usize>,
 }
 
-impl Groups {
+impl SampleGroups {
     fn whole(rows: usize) -> Self {
-        Groups { of_row: vec![0; rows], sizes: vec![rows], first_rows: vec![0] }
+        SampleGroups { of_row: vec![0; rows], sizes: vec![rows], first_rows: vec![0] }
     }
 
     /// Splits each group by the values of one more key.
     fn split(&self, key: &RankedValues) -> Self {
         let mut numbers = HashMap::with_capacity(self.sizes.len());
-        let mut finer = Groups { of_row: Vec::new(), sizes: Vec::new(), first_rows: Vec::new() };
+        let mut finer = SampleGroups { of_row: Vec::new(), sizes: Vec::new(), first_rows: Vec::new() };
         for (row, (group, rank)) in self.of_row.iter().zip(&key.ranks).enumerate() {
             let number = *numbers.entry((*group, *rank)).or_insert(finer.sizes.len());
             if number == finer.sizes.len() {
@@ -128,7 +128,7 @@ impl Groups {
 impl MultivariateStatistics {
     /// Analyses a sample from a table of `rows` rows. `sample` has the values of each key, and lists get about `target`
     /// entries at most. The result names values by their ranks.
-    pub fn new(sample: &[RankedValues], rows: u64, kinds: Kinds, target: u32) -> Self {
+    pub fn new(sample: &[RankedValues], rows: u64, kinds: StatisticsKinds, target: u32) -> Self {
         let describe = |key: &RankedValues| Distribution::new(key, rows as f64, key.distinct(rows as f64), target);
         let mut all = MultivariateStatistics { rows, keys: sample.iter().map(describe).collect(), ..Self::default() };
         let drawn = sample.first().map_or(0, |key| key.ranks.len());
@@ -136,7 +136,7 @@ impl MultivariateStatistics {
             return all;
         }
         if kinds.distinct || kinds.dependencies {
-            all.add_supersets(sample, kinds, &[], &Groups::whole(drawn));
+            all.add_supersets(sample, kinds, &[], &SampleGroups::whole(drawn));
             all.distinct.sort_by_key(|count| count.keys.len());
             all.dependencies.sort_by_key(|dependency| dependency.determinant.len());
         }
@@ -148,7 +148,7 @@ impl MultivariateStatistics {
 
     /// Adds the counts and dependencies of each set that extends `keys` by later keys, in lexicographic order. `groups`
     /// are those of `keys`.
-    fn add_supersets(&mut self, sample: &[RankedValues], kinds: Kinds, keys: &[u32], groups: &Groups) {
+    fn add_supersets(&mut self, sample: &[RankedValues], kinds: StatisticsKinds, keys: &[u32], groups: &SampleGroups) {
         let all = 0..sample.len() as u32;
         for added in all.clone().filter(|added| keys.last().is_none_or(|last| added > last)) {
             let (keys, groups) = ([keys, &[added][..]].concat(), groups.split(&sample[added as usize]));
@@ -189,7 +189,7 @@ impl MultivariateStatistics {
 fn most_common(sample: &[RankedValues], drawn: usize, rows: f64, target: u32) -> Vec<Combination> {
     /// A combination is listed only if the relative standard error of its frequency is at most this.
     const MAX_ERROR: f64 = 0.2;
-    let groups = sample.iter().fold(Groups::whole(drawn), |groups, key| groups.split(key));
+    let groups = sample.iter().fold(SampleGroups::whole(drawn), |groups, key| groups.split(key));
     let (drawn, unseen) = (drawn as f64, (rows - drawn as f64).max(0.0));
     let least = drawn * unseen / (unseen + MAX_ERROR * MAX_ERROR * drawn * (rows - 1.0)).max(1.0);
     let frequent = groups.sizes.iter().zip(&groups.first_rows).filter(|(size, _)| **size as f64 >= least);
@@ -212,7 +212,7 @@ mod tests {
     use super::*;
     use crate::statistics::distribution::tests::ranked;
 
-    const ALL: Kinds = Kinds { distinct: true, dependencies: true, common: true };
+    const ALL: StatisticsKinds = StatisticsKinds { distinct: true, dependencies: true, common: true };
 
     fn remainders(divisors: &[i32]) -> Vec<RankedValues> {
         divisors.iter().map(|divisor| ranked((0..1200).map(|row| row % divisor))).collect()

@@ -15,7 +15,7 @@ use prost::Message;
 
 use super::{
     distribution::{Distribution, RankedValues},
-    multivariate::{Kinds, MultivariateStatistics},
+    multivariate::{MultivariateStatistics, StatisticsKinds},
 };
 use crate::expression::{Evaluator, Expression};
 
@@ -79,7 +79,7 @@ pub struct Definition {
     pub keys: Vec<Expression>,
     /// The positions in the table of the keys that are columns.
     pub columns: Vec<usize>,
-    kinds: Kinds,
+    kinds: StatisticsKinds,
     target: Option<u32>,
     types: Vec<i64>,
 }
@@ -107,7 +107,7 @@ impl Definition {
         let read = keys.iter().flat_map(|key| key.columns()).map(|at| table.columns[at].column_type);
         let types = read.flat_map(|of| [i64::from(of.pg_type.oid()), i64::from(of.type_mod)]).collect();
         let has = |kind: u8| said.kinds.contains(&kind);
-        let kinds = Kinds { distinct: has(b'd'), dependencies: has(b'f'), common: has(b'm') };
+        let kinds = StatisticsKinds { distinct: has(b'd'), dependencies: has(b'f'), common: has(b'm') };
         let of_columns = columns.iter().filter_map(|at| column_target(&table, &table.columns[*at])).max();
         let target = said.target.and_then(|target| u32::try_from(target).ok()).or(of_columns);
         Ok(Definition { keys, columns, kinds, target, types })

@@ -61,7 +61,7 @@ type Found = SqlResult<Option<ObjectIdentity>>;
 /// Returns the kind of the object at `address`, and its identity if it exists. Fails with XX000 for a class that is no
 /// system table of objects.
 pub fn identify(catalog: &Arc<CatalogSnapshot>, address: Address) -> SqlResult<(String, Option<ObjectIdentity>)> {
-    let names = Names(catalog);
+    let names = NameReader(catalog);
     if let Some(kind) = NAMED_KINDS.iter().find(|kind| class_of(kind.table) == address.class) {
         let found =
             names.with(kind.table, address.oid, |row| names.named(row, kind.name_column, kind.schema_column))?;
@@ -119,9 +119,9 @@ fn plain(name: String) -> ObjectIdentity {
 }
 
 /// Reads the names of objects from the system tables.
-struct Names<'a>(&'a Arc<CatalogSnapshot>);
+struct NameReader<'a>(&'a Arc<CatalogSnapshot>);
 
-impl Names<'_> {
+impl NameReader<'_> {
     fn with(&self, table: &str, oid: u32, read: impl Fn(&Row) -> Found) -> Found {
         Row::by_oid(self.0, table, oid)?.map_or(Ok(None), |row| read(&row))
     }

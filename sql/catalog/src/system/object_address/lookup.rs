@@ -79,7 +79,7 @@ pub(super) fn check_lengths(reference: &ObjectReference) -> SqlResult<()> {
 /// Returns the address of the object that `reference` names under the catalog's search path. Fails with 3F000 for an
 /// unknown schema, with 42704, 42P01, 42703 or 42883 for an unknown object, and with 42809 for one of another kind.
 pub fn resolve(catalog: &Arc<CatalogSnapshot>, reference: &ObjectReference) -> SqlResult<Address> {
-    let (lookup, kind, names) = (Lookup(catalog), reference.kind.as_str(), &reference.names[..]);
+    let (lookup, kind, names) = (NameResolver(catalog), reference.kind.as_str(), &reference.names[..]);
     let arguments = reference.arguments.as_deref().unwrap_or_default();
     let [first, argument] = [names, arguments].map(|list| list.first().map_or("", String::as_str));
     if let Some(kind) = NAMED_KINDS.iter().find(|known| known.noun == kind) {
@@ -123,9 +123,9 @@ fn missing(what: String) -> SqlError {
 }
 
 /// Resolves names under a session's search path.
-struct Lookup<'a>(&'a Arc<CatalogSnapshot>);
+struct NameResolver<'a>(&'a Arc<CatalogSnapshot>);
 
-impl Lookup<'_> {
+impl NameResolver<'_> {
     fn rows(&self, table: &str, column: &str, oid: u32) -> SqlResult<Vec<Row>> {
         Row::matching(self.0, table, column, &Value::Oid(oid))
     }

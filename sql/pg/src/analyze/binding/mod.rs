@@ -40,5 +40,5 @@ pub use object::{BoundObject, standard_body};
 pub use references::Fingerprint;
 pub use rewrite::RenameMode;
 pub(crate) use rewrite::full_name;
-pub(crate) use rule_actions::Product;
+pub(crate) use rule_actions::ProductQuery;
 pub(crate) use rules::BoundRules;

@@ -31,7 +31,7 @@ pub(super) enum Origin {
 }
 
 /// One of the statements that run in place of a statement that fires rules.
-pub(crate) struct Product {
+pub(crate) struct ProductQuery {
     /// The statement.
     pub stmt: Node,
     /// Whether the client gets this statement's row count.
@@ -43,7 +43,7 @@ pub(crate) struct Product {
     pub(super) remainder: Option<rupg_analyze::Product>,
 }
 
-impl Product {
+impl ProductQuery {
     /// Analyses the statement. An error in a rule's action has no position.
     pub(crate) fn analyse(&self, runtime: &Runtime<'_>, parameters: &Params) -> Result<Query> {
         let query = match self.remainder.clone() {
@@ -57,8 +57,8 @@ impl Product {
     }
 
     /// Names the kind of rules that have made `products` of a statement, for error messages.
-    pub(super) fn kind_of_rules(products: &[Product]) -> &'static str {
-        let of_rule = |product: &Product| match product.origin {
+    pub(super) fn kind_of_rules(products: &[ProductQuery]) -> &'static str {
+        let of_rule = |product: &ProductQuery| match product.origin {
             Origin::ConditionalInsteadRule => Some("conditional DO INSTEAD"),
             Origin::AlsoRule => Some("DO ALSO"),
             Origin::Client | Origin::InsteadRule => None,
@@ -71,8 +71,8 @@ impl Product {
     }
 
     /// Returns the error of `COPY (statement) TO` for a statement that was rewritten to `products`.
-    pub(crate) fn copy_error(products: &[Product]) -> Option<Error> {
-        let message = format!("{} rules are not supported for COPY", Product::kind_of_rules(products));
+    pub(crate) fn copy_error(products: &[ProductQuery]) -> Option<Error> {
+        let message = format!("{} rules are not supported for COPY", ProductQuery::kind_of_rules(products));
         (!matches!(products, [only] if only.sets_tag)).then(|| Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
     }
 }
@@ -153,9 +153,9 @@ fn clauses(action: &mut Node) -> Result<(&mut List, &mut Option<Node>)> {
 
 impl BoundRules<'_> {
     /// Applies the rules to `statement`. Returns the statements that run in its place, or `None` if no rule applies.
-    pub(crate) fn rewrite(&self, statement: &Node) -> Result<Option<Vec<Product>>> {
+    pub(crate) fn rewrite(&self, statement: &Node) -> Result<Option<Vec<ProductQuery>>> {
         let mut products = self.expand(statement.clone(), (Origin::Client, 0), &mut Vec::new())?;
-        if matches!(&products[..], [Product { origin: Origin::Client, remainder: None, .. }]) {
+        if matches!(&products[..], [ProductQuery { origin: Origin::Client, remainder: None, .. }]) {
             return Ok(None);
         }
         let with = match statement {
@@ -169,7 +169,7 @@ impl BoundRules<'_> {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         let kind = std::mem::discriminant(statement);
-        let replaces = |own: &Product| own.origin != Origin::AlsoRule && std::mem::discriminant(&own.stmt) == kind;
+        let replaces = |own: &ProductQuery| own.origin != Origin::AlsoRule && std::mem::discriminant(&own.stmt) == kind;
         let own = products.iter().position(|own| own.origin == Origin::Client);
         if let Some(main) = own.or_else(|| products.iter().rposition(replaces)) {
             products[main].sets_tag = true;
@@ -184,11 +184,11 @@ impl BoundRules<'_> {
         stmt: Node,
         (origin, rule_relation): (Origin, u32),
         active: &mut Vec<(u32, u8)>,
-    ) -> Result<Vec<Product>> {
+    ) -> Result<Vec<ProductQuery>> {
         // The catalog's rules have no actions, so this gives at most the statement itself.
         let Some(mut remainder) = rupg_analyze::query_rewrite(&stmt, &Runtime::naming(&self.facts, &self.names))?
         else {
-            return Ok(vec![Product { stmt, sets_tag: false, rule_relation, origin, remainder: None }]);
+            return Ok(vec![ProductQuery { stmt, sets_tag: false, rule_relation, origin, remainder: None }]);
         };
         let (mut rules, mut products) = (self.rules_of(&stmt), Vec::new());
         rules.sort_by(|one, other| one.name.cmp(&other.name));
@@ -217,7 +217,7 @@ impl BoundRules<'_> {
         if let remainder @ Some(_) = remainder.pop() {
             // The actions must see the rows that INSERT adds, and those that UPDATE or DELETE is about to change.
             let at = if matches!(stmt, Node::InsertStmt(_)) { 0 } else { products.len() };
-            products.insert(at, Product { stmt, sets_tag: false, rule_relation, origin, remainder });
+            products.insert(at, ProductQuery { stmt, sets_tag: false, rule_relation, origin, remainder });
         }
         Ok(products)
     }

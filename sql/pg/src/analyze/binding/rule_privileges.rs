@@ -14,7 +14,7 @@ use rupg_analyze::{Params, PermInfo, Query};
 use rupg_common::Result;
 use rupg_sql::nodes::{Node, RangeSubselect, RangeVar, SelectStmt};
 
-use super::{rewrite::relation_oid, rule_actions::Product, rules::BoundRules};
+use super::{rewrite::relation_oid, rule_actions::ProductQuery, rules::BoundRules};
 use crate::{analyze::privileges::Authorship, compat::rule_rows, parse::parsed::not_yet, runtime::Runtime};
 
 /// The parts of INSERT, UPDATE or DELETE.
@@ -76,7 +76,7 @@ impl BoundRules<'_> {
     pub(crate) fn assign_privileges(
         &self,
         original: &Node,
-        product: &Product,
+        product: &ProductQuery,
         query: &mut Query,
     ) -> Result<Authorship> {
         let catalog = self.names.catalog();

@@ -12,7 +12,7 @@ use rupg_sql::nodes::{
     Alias, ColumnRef, List, Node, RangeSubselect, ResTarget, ReturningClause, SelectStmt, SubLink, SubLinkType,
 };
 
-use super::{rule_actions::Product, rules::BoundRules};
+use super::{rule_actions::ProductQuery, rules::BoundRules};
 use crate::{
     compat::{rule_returning::Write, source::scope::is_star},
     parse::{parsed::not_yet, walk::each_node},
@@ -103,7 +103,7 @@ impl BoundRules<'_> {
 impl MovedClause {
     /// Gives the clause to its action. Fails with 0A000 if other rules have replaced that action, or if it is another
     /// kind of write than the statement.
-    pub(crate) fn attach(&self, products: &mut [Product]) -> Result<()> {
+    pub(crate) fn attach(&self, products: &mut [ProductQuery]) -> Result<()> {
         let main = products.iter_mut().find(|product| product.sets_tag);
         let write =
             main.and_then(|product| Write::of(&mut product.stmt)).filter(|write| write.table.location == self.action);

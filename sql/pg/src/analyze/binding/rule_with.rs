@@ -12,7 +12,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{CommonTableExpr, Node, WithClause};
 
 use super::{
-    rule_actions::{Origin, Product},
+    rule_actions::{Origin, ProductQuery},
     rule_privileges::difference,
     rules::BoundRules,
 };
@@ -26,7 +26,7 @@ use crate::{
 /// A statement with writes in WITH, after rules were applied.
 pub(crate) struct RewrittenWith {
     /// The statement that runs.
-    pub product: Product,
+    pub product: ProductQuery,
     /// Its analysed form.
     pub query: Query,
     /// Where its parts come from.
@@ -127,13 +127,13 @@ impl BoundRules<'_> {
                 returning.iter().try_for_each(|clause| clause.attach(std::slice::from_mut(only)))?;
                 return Ok(only.stmt.clone());
             }
-            all => Product::kind_of_rules(all),
+            all => ProductQuery::kind_of_rules(all),
         };
         Err(refusal(format!("{rules} rules are not supported for data-modifying statements in WITH")))
     }
 
     /// Returns what replaces the `main` statement, which is given without its WITH clause.
-    fn around_with(&self, mut main: Node, parameters: &Params) -> Result<Product> {
+    fn around_with(&self, mut main: Node, parameters: &Params) -> Result<ProductQuery> {
         let rules = self.rules_of(&main);
         let mut actions = rules.iter().filter_map(|rule| self.definitions.get(&rule.oid)).flat_map(|own| &own.actions);
         if actions.any(|action| action.as_ref().is_some_and(is_insert_select)) {
@@ -144,7 +144,7 @@ impl BoundRules<'_> {
         let relation = self.fired_relation(&main);
         let returning = self.take_returning(&mut main, parameters)?;
         let Some(mut products) = self.rewrite(&main)? else {
-            return Ok(Product {
+            return Ok(ProductQuery {
                 stmt: main,
                 sets_tag: true,
                 rule_relation: 0,
@@ -156,7 +156,7 @@ impl BoundRules<'_> {
             return Err(refusal("WITH cannot be used in a query that is rewritten by rules into multiple queries"));
         }
         returning.iter().try_for_each(|clause| clause.attach(&mut products))?;
-        let is_direct = |own: &Product| own.remainder.is_none() && Some(own.rule_relation) == relation;
+        let is_direct = |own: &ProductQuery| own.remainder.is_none() && Some(own.rule_relation) == relation;
         let only = products.pop().filter(|own| own.origin == Origin::Client || is_direct(own));
         only.filter(|own| !rule_notify::is_marked(&own.stmt)).ok_or_else(|| not_yet("writes in WITH beside this rule"))
     }

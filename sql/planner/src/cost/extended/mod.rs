@@ -149,7 +149,7 @@ mod tests {
     use pg::{Value, eval::ColumnId, oid, operators::Strategy};
     use table::statistics::{
         distribution::RankedValues,
-        multivariate::{Kinds, MultivariateStatistics},
+        multivariate::{MultivariateStatistics, StatisticsKinds},
     };
 
     use super::{clause::Comparison, *};
@@ -157,7 +157,7 @@ mod tests {
     const ROWS: i32 = 5000;
 
     /// Returns the estimates for a table whose columns are the row number modulo 100, 50 and 7.
-    fn table(kinds: Kinds) -> ExtendedEstimate {
+    fn table(kinds: StatisticsKinds) -> ExtendedEstimate {
         let divisors = [100, 50, 7];
         let keys = |divisor: i32| Vec::from_iter((0..ROWS).map(|row| Some((row % divisor).to_be_bytes().to_vec())));
         let sample = divisors.map(|divisor| RankedValues::new(&keys(divisor)));
@@ -169,7 +169,7 @@ mod tests {
         ExtendedEstimate::new(vec![Arc::new(statistics)], &Expr::clone).unwrap()
     }
 
-    fn rows(kinds: Kinds, clauses: &[Clause]) -> f64 {
+    fn rows(kinds: StatisticsKinds, clauses: &[Clause]) -> f64 {
         let share = Model { table: &table(kinds), by_sample: &|_| 1.0 }.all(&Vec::from_iter(clauses), true);
         (share * f64::from(ROWS)).round()
     }
@@ -178,20 +178,20 @@ mod tests {
         Clause::Compare(key, Comparison { class: oid::INT8, strategy, values: values.iter().collect(), any: true })
     }
 
-    const NONE: Kinds = Kinds { distinct: false, dependencies: false, common: false };
+    const NONE: StatisticsKinds = StatisticsKinds { distinct: false, dependencies: false, common: false };
 
     #[test]
     fn a_dependency_makes_an_equality_redundant() {
         let one = [Value::Int4(1)];
         let both = [test(0, Strategy::Equal, &one), test(1, Strategy::Equal, &one)];
-        assert_eq!((rows(NONE, &both), rows(Kinds { dependencies: true, ..NONE }, &both)), (1.0, 50.0));
+        assert_eq!((rows(NONE, &both), rows(StatisticsKinds { dependencies: true, ..NONE }, &both)), (1.0, 50.0));
         let unknown = [Clause::EqualsUnknown(0, 1.0), Clause::EqualsUnknown(1, 1.0)];
-        assert_eq!(rows(Kinds { dependencies: true, ..NONE }, &unknown), 50.0);
+        assert_eq!(rows(StatisticsKinds { dependencies: true, ..NONE }, &unknown), 50.0);
     }
 
     #[test]
     fn common_combinations_answer_ranges_and_alternatives() {
-        let (common, five, six) = (Kinds { common: true, ..NONE }, [Value::Int4(5)], [Value::Int4(6)]);
+        let (common, five, six) = (StatisticsKinds { common: true, ..NONE }, [Value::Int4(5)], [Value::Int4(6)]);
         assert_eq!(rows(common, &[test(0, Strategy::Less, &five), test(1, Strategy::Less, &five)]), 250.0);
         assert_eq!(rows(common, &[test(0, Strategy::Equal, &five), test(1, Strategy::Equal, &six)]), 0.0);
         let either = Clause::Or(vec![test(0, Strategy::Equal, &five), test(1, Strategy::Equal, &five)]);
@@ -207,6 +207,6 @@ mod tests {
     #[test]
     fn counted_keys_are_one_factor() {
         let keys = [(Some(0), 100.0), (None, 3.0), (Some(1), 50.0)].map(|(key, distinct)| GroupKey { key, distinct });
-        assert_eq!(table(Kinds { distinct: true, ..NONE }).group_factors(keys.to_vec()), [100.0, 3.0]);
+        assert_eq!(table(StatisticsKinds { distinct: true, ..NONE }).group_factors(keys.to_vec()), [100.0, 3.0]);
     }
 }

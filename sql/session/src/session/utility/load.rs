@@ -14,14 +14,18 @@ use crate::session::{Session, log_settings::LogClass, portal::RunningStatement};
 
 /// A LOAD statement, with the name of the library's file.
 #[derive(Debug)]
-struct Load(String);
+struct LoadStatement(String);
 
 pub(super) fn read(sql: &str, _: &str) -> SqlResult<Option<Arc<dyn UtilityStatement>>> {
     let parsed = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?;
-    Ok(if let [one] = &parsed[..] { pg::settings::loaded_file(one).map(|file| shared(Load(file))) } else { None })
+    Ok(if let [one] = &parsed[..] {
+        pg::settings::loaded_file(one).map(|file| shared(LoadStatement(file)))
+    } else {
+        None
+    })
 }
 
-impl UtilityStatement for Load {
+impl UtilityStatement for LoadStatement {
     fn log_class(&self) -> LogClass {
         LogClass::All
     }

@@ -16,14 +16,14 @@ use crate::constraint::{
 };
 
 /// The events of a batch that are the same check or action, for different rows.
-struct Group {
+struct EventGroup {
     events: Vec<Event>,
     /// The position in the batch of each event.
     positions: Vec<usize>,
 }
 
 /// What the events of a referential action change.
-struct Write<'a> {
+struct ActionWrites<'a> {
     child: &'a Table,
     key: &'a ForeignKeyDescriptor,
     action: Action,
@@ -31,7 +31,7 @@ struct Write<'a> {
     columns: Option<Vec<usize>>,
 }
 
-impl Write<'_> {
+impl ActionWrites<'_> {
     /// Returns whether the action may remove rows of `table`, or change one of these columns in them.
     fn changes(&self, table: &Table, columns: &[usize]) -> bool {
         self.child.id == table.id && self.columns.as_ref().is_none_or(|own| own.iter().any(|at| columns.contains(at)))
@@ -55,14 +55,14 @@ impl ConstraintEnforcer<'_> {
     /// Splits a batch into groups of alike events, in an order that has the outcome of running them one by one. The
     /// tables that the events read must be locked.
     pub(in crate::constraint) async fn in_safe_order(&self, batch: Vec<Event>) -> SqlResult<Vec<Vec<Event>>> {
-        let mut groups = Vec::<Group>::new();
+        let mut groups = Vec::<EventGroup>::new();
         for (position, event) in batch.into_iter().enumerate() {
             match groups.iter_mut().find(|group| are_alike(&group.events[0], &event)) {
                 Some(group) => {
                     group.events.push(event);
                     group.positions.push(position);
                 }
-                None => groups.push(Group { events: vec![event], positions: vec![position] }),
+                None => groups.push(EventGroup { events: vec![event], positions: vec![position] }),
             }
         }
         let mut keeps_order = vec![false; groups.len()];
@@ -72,7 +72,7 @@ impl ConstraintEnforcer<'_> {
             }
         }
         let (mut actions, mut ordered, mut checks) = (Vec::new(), Vec::new(), Vec::new());
-        for (Group { events, positions }, keeps_order) in groups.into_iter().zip(keeps_order) {
+        for (EventGroup { events, positions }, keeps_order) in groups.into_iter().zip(keeps_order) {
             match keeps_order {
                 true => ordered.extend(positions.into_iter().zip(events)),
                 false if is_action(&events[0]) => actions.push(events),
@@ -85,15 +85,15 @@ impl ConstraintEnforcer<'_> {
         Ok(actions)
     }
 
-    fn write_of(&self, event: &Event) -> Option<Write<'_>> {
+    fn write_of(&self, event: &Event) -> Option<ActionWrites<'_>> {
         let EventKind::Removal { child, action, new, .. } = &event.kind else { return None };
         let (child, key) = self.foreign_key(*child, event.constraint).filter(|_| is_action(event))?;
         let deletes = new.is_empty() && *action == Action::Cascade;
-        Some(Write { child, key, action: *action, columns: (!deletes).then(|| key.set_by(new.is_empty())) })
+        Some(ActionWrites { child, key, action: *action, columns: (!deletes).then(|| key.set_by(new.is_empty())) })
     }
 
     /// Returns the groups of actions whose order relative to the group `at` may change the outcome.
-    async fn interfering(&self, groups: &[Group], at: usize) -> SqlResult<Vec<usize>> {
+    async fn interfering(&self, groups: &[EventGroup], at: usize) -> SqlResult<Vec<usize>> {
         let (event, catalog) = (&groups[at].events[0], &self.state.catalog);
         let others = groups.iter().enumerate().filter(|(other, _)| *other != at);
         let mut writes =
@@ -137,9 +137,9 @@ impl ConstraintEnforcer<'_> {
     async fn has_child_removed_later(
         &self,
         (child, key): (&Table, &ForeignKeyDescriptor),
-        checks: &Group,
-        groups: &[Group],
-        writes: &[(usize, Write<'_>)],
+        checks: &EventGroup,
+        groups: &[EventGroup],
+        writes: &[(usize, ActionWrites<'_>)],
     ) -> SqlResult<bool> {
         let checked = self.first_positions(child, key, checks)?;
         let mut removed = Vec::new();
@@ -162,7 +162,7 @@ impl ConstraintEnforcer<'_> {
         &self,
         child: &Table,
         key: &'k ForeignKeyDescriptor,
-        group: &Group,
+        group: &EventGroup,
     ) -> SqlResult<KeyPositions<'k>> {
         let (encodings, mut positions) = (self.child_encodings(child, key)?, BTreeMap::new());
         for ((old, _), position) in super::removed_keys(&group.events).zip(&group.positions) {
