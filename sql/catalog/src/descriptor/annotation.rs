@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{TableDescriptor, descriptor::relationships::TableRelationships};
+use crate::{ColumnDescriptor, TableDescriptor, descriptor::relationships::TableRelationships};
 
 /// The kind of an annotation. The discriminants are part of the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,8 +66,9 @@ pub enum AnnotationKind {
     PartitionConstraint = 80,
     /// The table's storage parameters with the prefix `toast.`, as comma-separated `name=value` pairs without it.
     ToastParameters = 81,
-    /// The text of a column's value in the rows that were stored before the column was added (`attmissingval`).
-    MissingValue = 82,
+    /// The table's next column id when PostgreSQL would last have rewritten it, which ends `atthasmissing` of the
+    /// columns before that id.
+    LastRewrite = 82,
     /// The names that the columns of an index had at its creation, separated by [`NAME_SEPARATOR`]. It is set when one
     /// of them is renamed, because an index keeps the old names. The primary key's `part` is [`WHOLE`].
     IndexColumnNames = 83,
@@ -140,6 +141,17 @@ impl TableDescriptor {
     pub fn key_included(&self) -> Vec<usize> {
         let position = |id: &str| self.columns.iter().position(|column| id.parse() == Ok(column.id));
         self.annotations(AnnotationKind::KeyIncluded, WHOLE).filter_map(position).collect()
+    }
+
+    /// Returns `pg_attribute.atthasmissing`: whether the column was added with a default since the last rewrite.
+    pub fn shows_missing_value(&self, column: &ColumnDescriptor) -> bool {
+        let first = || self.annotation(AnnotationKind::LastRewrite, WHOLE).and_then(|id| id.parse::<u32>().ok());
+        column.missing.is_some() && self.family.partitioned_by.is_none() && column.id >= first().unwrap_or(0)
+    }
+
+    /// Returns whether [`Self::shows_missing_value`] holds for some column.
+    pub fn shows_missing_values(&self) -> bool {
+        self.columns.iter().any(|column| self.shows_missing_value(column))
     }
 
     /// Returns the statistics target of the column at position `at` of the index with this oid; -1 for the default.

@@ -141,12 +141,12 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_get_functiondef", |names, a| shown(&names.0, DefinitionFunction::Function, a)),
     ("pg_get_indexdef", |names, a| Ok(names.index_definition(&a[0], a.get(1), is_true(a.get(2))))),
     ("pg_get_partition_constraintdef", |names, a| {
-        let shown = names.table_of(&a[0]).map(|table| super::opclasses::partition_constraint(&names.0, table));
+        let shown = names.table_of(&a[0]).map(|table| super::pg_partitioned_table::constraint(&names.0, table));
         Ok(shown.transpose()?.flatten().map_or(Datum::Null, Datum::text))
     }),
     ("pg_get_partkeydef", |names, a| {
-        let key = names.table_of(&a[0]).and_then(|table| table.family.partitioned_by.as_ref());
-        Ok(key.map_or(Datum::Null, |key| Datum::text(names.0.without_aliases(key))))
+        let shown = names.table_of(&a[0]).map(|table| super::pg_partitioned_table::key_definition(&names.0, table));
+        Ok(shown.transpose()?.flatten().map_or(Datum::Null, Datum::text))
     }),
     ("pg_get_replica_identity_index", |names, a| {
         let index = names.table_of(&a[0]).and_then(|table| table.replica_identity_index());

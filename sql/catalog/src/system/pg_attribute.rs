@@ -1,4 +1,4 @@
-//! `pg_attribute`: the columns of all relations.
+//! `pg_attribute`: the columns of all relations. The crate `session` adds `attmissingval`, which is stored as a row.
 
 use std::sync::LazyLock;
 
@@ -55,12 +55,8 @@ fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &Table
     if let Some(options) = table.annotation(AnnotationKind::ColumnParameters, column.id) {
         rows.amend(&[("attoptions", text(format!("{{{options}}}")))]);
     }
-    if let Some(value) = table.annotation(AnnotationKind::MissingValue, column.id).filter(|_| column.missing.is_some())
-    {
+    if table.shows_missing_value(column) {
         rows.amend(&[("atthasmissing", truth(true))]);
-        if let (Some(at), Some(row)) = (rows.place("attmissingval"), rows.rows_mut().last_mut()) {
-            row[at] = pg::io::any_array_of(column.column_type.pg_type.oid(), value);
-        }
     }
     for (topic, name) in [
         (AnnotationKind::Statistics, "attstattarget"),

@@ -17,7 +17,7 @@ use crate::{
     parse::parsed::parse,
     query::statement::Rows,
     runtime::Runtime,
-    values::index_classes::is_builtin_default,
+    values::index_classes::{GIST, is_builtin_default, is_undeclared_default},
 };
 
 /// The `pg_proc.oid` of `gen_random_uuid`, which PostgreSQL 15 declares LEAKPROOF.
@@ -51,7 +51,7 @@ impl AnalyzerCatalog {
 
 /// Changes a value of a system table's column to that of PostgreSQL 15. `oid` is that of its row. Returns false if
 /// PostgreSQL 15 has no such row.
-fn correct(column: &str, oid: u32, value: &mut Value) -> bool {
+fn correct(names: &AnalyzerCatalog, column: &str, oid: u32, value: &mut Value) -> bool {
     let is_later = value.as_oid().is_some_and(later_function);
     match (column, &mut *value) {
         ("proleakproof", _) if oid == RANDOM_UUID => *value = Value::Bool(true),
@@ -60,6 +60,8 @@ fn correct(column: &str, oid: u32, value: &mut Value) -> bool {
         ("opcdefault", Value::Bool(is_default)) => {
             let mut classes = rupg_pgcatalog::builtin::opclasses().iter();
             *is_default = classes.find(|class| class.oid == oid).map_or(*is_default, is_builtin_default);
+            let mut added = names.catalog().opclasses();
+            *is_default |= added.any(|own| (own.oid, own.method) == (oid, GIST) && is_undeclared_default(&own.name));
         }
         ("aggtransspace", Value::Int4(bytes)) => *bytes = (*bytes).max(0),
         ("opfname", _) => return !LATER_FAMILIES.contains(&oid),
@@ -99,7 +101,7 @@ pub fn of(names: &Arc<AnalyzerCatalog>, table: &str, columns: &[(&str, u32)], of
     let mut rows = rupg_exec::prepare(query, &runtime)?.run(&[], &runtime)?;
     rows.retain_mut(|row| {
         let oid = row.pop().and_then(|oid| oid.as_oid()).unwrap_or(0);
-        if !columns.iter().zip(row.iter_mut()).all(|((name, _), value)| correct(name, oid, value)) {
+        if !columns.iter().zip(row.iter_mut()).all(|((name, _), value)| correct(names, name, oid, value)) {
             return false;
         }
         match table {

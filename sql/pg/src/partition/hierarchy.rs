@@ -34,8 +34,6 @@ pub struct PartitionKey {
     pub classes: Vec<u32>,
     /// The collation oid of each key column (`partcollation`).
     pub collations: Vec<u32>,
-    /// The key's expressions (`partexprs`), if it has any.
-    pub exprs: Option<String>,
 }
 
 impl AnalyzerCatalog {
@@ -43,7 +41,14 @@ impl AnalyzerCatalog {
     pub fn partition_key(&self, id: u32) -> Option<PartitionKey> {
         let key = self.catalog().relation(oid_of(id))?.partition_key.clone()?;
         let (columns, classes, collations) = (key.attrs, key.classes, key.collations);
-        Some(PartitionKey { strategy: key.strategy.code(), columns, classes, collations, exprs: key.exprs })
+        Some(PartitionKey { strategy: key.strategy.code(), columns, classes, collations })
+    }
+
+    /// Deparses the expressions in a table's partition key (`partexprs`). Returns `None` if it has none.
+    pub fn shown_partition_expressions(&self, id: u32, schemas: &[String]) -> Result<Option<crate::ShownExpression>> {
+        let key = self.catalog().relation(oid_of(id)).and_then(|table| table.partition_key.as_ref());
+        let stored = key.and_then(|key| key.exprs.as_deref());
+        stored.map(|stored| self.shown_expression(stored, oid_of(id), schemas)).transpose()
     }
 
     /// Attaches an existing table as a partition, without checks. `bound` is the text that

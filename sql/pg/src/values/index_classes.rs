@@ -20,7 +20,7 @@ pub(crate) const BTREE: u32 = 403;
 /// The `pg_am.oid` of hash.
 pub(crate) const HASH: u32 = 405;
 /// The `pg_am.oid` of GiST.
-const GIST: u32 = 783;
+pub(crate) const GIST: u32 = 783;
 /// The built-in access methods of indexes, with their oids in `pg_am`.
 pub(crate) const METHODS: [(&str, u32); 6] =
     [("btree", BTREE), ("hash", HASH), ("gist", GIST), ("spgist", 4000), ("gin", 2742), ("brin", 3580)];
@@ -95,6 +95,12 @@ pub(crate) fn is_builtin_default(class: &OpclassRow) -> bool {
     class.default && (class.method, class.intype) != (GIST, oid::INET)
 }
 
+/// Returns whether the GiST class of this name is a default although its extension's script does not say so. The script
+/// cannot, because the rupg library has another default for `inet`.
+pub(crate) fn is_undeclared_default(name: &str) -> bool {
+    name == "gist_inet_ops"
+}
+
 impl IndexClass {
     fn built_in(row: &OpclassRow) -> Option<Self> {
         let (method, _) = METHODS.iter().find(|(_, oid)| *oid == row.method)?;
@@ -127,8 +133,7 @@ impl IndexClass {
                 None if of.arrayBounds.is_empty() => Input::Extension(name),
                 None => Input::ExtensionArray(name),
             },
-            // The script cannot say that this class is a default, because the rupg library has another for `inet`.
-            is_default: create.isDefault || name_of(&create.opclassname).1 == "gist_inet_ops",
+            is_default: create.isDefault || is_undeclared_default(&name_of(&create.opclassname).1),
         })
     }
 

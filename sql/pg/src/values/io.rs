@@ -35,15 +35,6 @@ pub fn named_among(text: &str, names: &AnalyzerCatalog, facts: &SessionSnapshot)
     Ok((oid, type_mod))
 }
 
-/// Returns the `anyarray` whose only element has the type `of` and this text. The element stays a `text` if the type is
-/// user-defined or an array.
-pub fn any_array_of(of: u32, text: &str) -> Value {
-    let row = builtin::type_by_oid(of).filter(|_| crate::oids::definer_of_type(of).is_none());
-    let typed = row.filter(|row| row.array != 0).and_then(|row| Some((row.array, plain_input(of, text).ok()?)));
-    let (array_type, element) = typed.unwrap_or_else(|| (oid::TEXT_ARRAY, Value::Text(text.to_owned())));
-    any_array::wrap(array_type, Value::Array(Box::new(rupg_types::Array::one(vec![Some(element)]))))
-}
-
 /// Calls the type's input function. Fails with 22P02 or a similar code.
 pub fn input(oid: u32, type_mod: i32, text: &str, facts: &SessionSnapshot) -> Result<Value> {
     forms::input(oid, &pg15::input_text(oid, text)?, type_mod, &Runtime::for_type(facts, oid))

@@ -20,13 +20,13 @@ use catalog::{
     name::{RelationName, quoted},
     protection::Protection,
     store,
-    types::{ColumnType, Datum, FormatSettings, PgType},
+    types::{ColumnType, Datum, PgType},
 };
 use pg::{
     ObjectKind,
     ddl::{AlterAction, ColumnAction, ColumnDefinition, SequenceOptions, TypeName},
 };
-use table::codec::table::alone;
+use table::codec::table::{alone, value_of};
 use table::expression::Expression;
 
 use super::{
@@ -375,6 +375,14 @@ impl AlterScope<'_> {
             && !is_computed_from(table, &new, at)
             && column.missing.is_none()
             && keeps_values(from, to);
+        if let Some(stored) = new.columns[at].missing.take()
+            && using.is_none()
+            && super::rewrite_reason::keeps_bytes(from, to, true)
+        {
+            let mut row = vec![Datum::Null; table.columns.len()];
+            row[at] = value_of(&stored, from)?;
+            set_missing(&mut new, at, &converted.eval(&row, &self.transaction.evaluator)?);
+        }
         let source = match using.is_none() && is_binary_coercible(from, to) {
             true => Source::Column(at),
             false => Source::Computed(Arc::new(converted)),
@@ -387,13 +395,7 @@ impl AlterScope<'_> {
 
 /// Sets the value that the column at position `at` has in the rows that are already stored.
 fn set_missing(table: &mut TableDescriptor, at: usize, value: &Datum) {
-    if value.is_null() {
-        return;
-    }
-    let mut text = String::new();
-    catalog::types::text::format(value, table.columns[at].column_type, &FormatSettings::default(), &mut text);
-    table.annotate(AnnotationKind::MissingValue, table.columns[at].id, Some(text));
-    table.columns[at].missing = Some(alone(&table.columns[at], value));
+    table.columns[at].missing = (!value.is_null()).then(|| alone(&table.columns[at], value));
 }
 
 fn set_hint(pending: &mut PendingDdl, table: &Table, said: &pg::ddl::Hint) -> SqlResult<()> {

@@ -145,13 +145,39 @@ pub async fn run(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterTab
     };
     check_class(alter, &found)?;
     match table(&pending.catalog, alter).filter(|_| found.class != Class::Index).cloned() {
-        Some(table) => run_on(place, pending, (&table, alter.only), &alter.actions).await,
+        Some(table) => {
+            let before = Arc::clone(&pending.catalog);
+            let notices = run_on(place, pending, (&table, alter.only), &alter.actions).await?;
+            end_missing_values(place, pending, (&*before, table.id), alter).map(|()| notices)
+        }
         None => alter
             .actions
             .iter()
             .try_for_each(|action| change_other(pending, alter, &found, action))
             .map(|()| Vec::new()),
     }
+}
+
+/// Ends `atthasmissing` in the tables that PostgreSQL rewrites for this statement on the table `id`. `before` is the
+/// catalog before the statement.
+fn end_missing_values(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    (before, id): (&CatalogSnapshot, u32),
+    alter: &AlterTable,
+) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    let members = Vec::from_iter(catalog.descendants(id).into_iter().filter(|member| member.shows_missing_values()));
+    if members.is_empty() {
+        return Ok(());
+    }
+    let rewritten = super::rewrite_reason::of(before, alter, place.facts, &place.transaction.settings.time_zone);
+    for member in members.into_iter().filter(|own| rewritten.iter().any(|(oid, _)| *oid == own.address().oid)) {
+        let mut new = foreign_key::next(member);
+        hint::alter(&mut new, &member.name, &Hint::Rewrite)?;
+        pending.put(Arc::new(new));
+    }
+    Ok(())
 }
 
 /// Runs an ALTER TABLE subcommand on an index or a sequence.
@@ -224,6 +250,7 @@ pub(super) async fn run_on(
         }
         if pass == Pass::AlterType && passes[&pass].is_empty() {
             Box::pin(altering.conversions.run(gateway, pending, transaction)).await?;
+            Box::pin(super::index_renewal::run(place, pending, table.id, actions)).await?;
         }
     }
     for action in actions {

@@ -46,6 +46,7 @@ pub mod grant;
 pub mod hint;
 pub mod index;
 mod index_classes;
+mod index_renewal;
 pub mod inheritance;
 mod inherited_constraints;
 pub mod locks;

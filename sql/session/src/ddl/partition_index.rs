@@ -38,11 +38,11 @@ pub(super) enum IndexCloneReason {
     Attach,
 }
 
-fn current(pending: &PendingDdl, id: u32) -> SqlResult<Table> {
+pub(super) fn current(pending: &PendingDdl, id: u32) -> SqlResult<Table> {
     pending.catalog.by_id(id).cloned().ok_or_else(|| SqlError::internal(format!("table {id} has gone")))
 }
 
-fn described(table: &TableDescriptor, id: u32) -> Option<Index<'_>> {
+pub(super) fn described(table: &TableDescriptor, id: u32) -> Option<Index<'_>> {
     indexes::of(table).find(|index| index.oid == oids::index(table, id))
 }
 
@@ -88,18 +88,18 @@ async fn is_recorded(place: DdlScope<'_>) -> SqlResult<bool> {
     }
 }
 
-fn change(pending: &mut PendingDdl, table: &Table, change: impl FnOnce(&mut TableDescriptor)) {
+pub(super) fn change(pending: &mut PendingDdl, table: &Table, change: impl FnOnce(&mut TableDescriptor)) {
     let mut new = foreign_key::next(table);
     change(&mut new);
     pending.put(Arc::new(new));
 }
 
-fn set_incomplete(pending: &mut PendingDdl, table: &Table, index: u32, is_incomplete: bool) {
+pub(super) fn set_incomplete(pending: &mut PendingDdl, table: &Table, index: u32, is_incomplete: bool) {
     change(pending, table, |new| new.annotate(AnnotationKind::IncompleteIndex, index, is_incomplete.then(String::new)));
 }
 
 /// Records one more link, if the partition records any. `is_copy` says that its index was made for the parent's.
-fn add_link(pending: &mut PendingDdl, table: &Table, link: IndexLink, is_copy: bool) {
+pub(super) fn add_link(pending: &mut PendingDdl, table: &Table, link: IndexLink, is_copy: bool) {
     if table.stored_index_links().is_none() {
         return;
     }
@@ -199,46 +199,76 @@ async fn provide(
     occasion: IndexCloneReason,
 ) -> SqlResult<bool> {
     let (table, parent) = (current(pending, table)?, current(pending, parent)?);
-    let (links, old) = (index_links(&pending.catalog, &table), table.index_ids());
-    let found = old.iter().copied().find(|&own| {
+    let links = index_links(&pending.catalog, &table);
+    let found = table.index_ids().into_iter().find(|&own| {
         links.iter().all(|link| link.own != own || link.above == above)
             && matches(&table, &parent, IndexLink { own, above })
             && (table.is_key_index(own) || !parent.is_key_index(above))
             && (table.is_valid_index(own) || occasion != IndexCloneReason::Attach)
             && nullable_key(&table, &parent, above).is_none()
     });
+    let own = match found {
+        Some(own) => own,
+        None => Box::pin(copy(place, pending, &table, &parent, above)).await?,
+    };
+    let is_copy = found.is_none() || occasion == IndexCloneReason::NewPartition;
+    if let Some(names) = parent.annotation(AnnotationKind::IndexColumnNames, above).filter(|_| is_copy) {
+        let (now, names) = (current(pending, table.id)?, Some(names.to_owned()));
+        change(pending, &now, |new| new.annotate(AnnotationKind::IndexColumnNames, own, names));
+    }
     if found.is_none() {
-        Box::pin(copy(place, pending, &table, &parent, above)).await?;
         extend(place, pending, &table, false).await?;
     }
     let table = current(pending, table.id)?;
-    let own = found.or_else(|| table.index_ids().into_iter().find(|id| !old.contains(id)));
-    let own = own.ok_or_else(|| SqlError::internal("a partition has not got its index"))?;
-    add_link(pending, &table, IndexLink { own, above }, found.is_none() || occasion == IndexCloneReason::NewPartition);
+    add_link(pending, &table, IndexLink { own, above }, is_copy);
     Ok(table.is_valid_index(own))
 }
 
-/// Creates on `table` a copy of the index `above` of `parent`, with its constraint.
-async fn copy(
+/// Returns the name that PostgreSQL generates for a copy on `table` of the index `above` of `parent`. It derives from
+/// the names that the columns had when that index was created.
+pub(super) fn name_of_copy(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    parent: &TableDescriptor,
+    above: u32,
+) -> Option<String> {
+    let (original, mut parts) = (described(parent, above)?, Vec::new());
+    for (at, name) in original.attribute_names(parent).into_iter().enumerate() {
+        let is_computed = original.columns.get(at).is_some_and(|column| column.number == 0);
+        let key = original.on_expressions.and_then(|own| own.keys.get(at)).filter(|_| is_computed);
+        let derived = key.and_then(|key| pg::column_name(&catalog.without_aliases(&key.expr)));
+        index::push_name_part(&mut parts, derived.as_deref().unwrap_or(name));
+    }
+    let label = if parent.is_key_index(above) { "key" } else { "idx" };
+    let (columns, label) = if original.primary { (String::new(), "pkey") } else { (parts.join("_"), label) };
+    Some(catalog.free_name(&table.schema, [&table.name, &columns], label, &[]))
+}
+
+/// Creates on `table` a copy of the index `above` of `parent`, with its constraint. Returns the copy's id.
+pub(super) async fn copy(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
     table: &Table,
     parent: &Table,
     above: u32,
-) -> SqlResult<()> {
+) -> SqlResult<u32> {
     let mut original = TableDescriptor::clone(parent);
     original.primary_key.take_if(|_| above != PRIMARY_INDEX);
     original.indexes.retain(|index| index.id == above);
     original.expression_indexes.retain(|index| index.id == above);
-    let key = definition::keys(&original).next().map(Constraint::Key);
-    if let Some(key) = key {
-        return constraint::add(place.gateway, pending, table, &key, (false, place.transaction)).await;
+    let name = name_of_copy(&pending.catalog, table, parent, above);
+    let key = definition::keys(&original).next();
+    if let Some(mut key) = key {
+        key.name.clone_from(&name);
+        constraint::add(place.gateway, pending, table, &Constraint::Key(key), (false, place.transaction)).await?;
     }
     let statements = definition::indexes(&original, &RelationName::qualified(&table.schema, &table.name))?;
-    for statement in statements {
+    for mut statement in statements {
+        statement.name.clone_from(&name);
         index::create(place.gateway, pending, &statement, place.transaction).await?;
     }
-    Ok(())
+    let table = current(pending, table.id)?;
+    name.and_then(|name| table.index_id(&name)).ok_or_else(|| SqlError::internal("a partition has not got its index"))
 }
 
 /// Returns the table and the id of the named index. Fails with 42P01 for an unknown name, and with 42P17 for another

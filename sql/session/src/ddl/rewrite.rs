@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::{
-    SchemaFence, Sequence, Table, TableDescriptor,
+    ColumnDescriptor, SchemaFence, Sequence, Table, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
     error::{SqlError, SqlResult, SqlState},
     garbage,
@@ -25,7 +25,7 @@ use catalog::{
 };
 use kv::{ScanOptions, Txn};
 use table::{
-    codec::{TableCodec, Xmin},
+    codec::{TableCodec, Xmin, table::{alone, value_of}},
     expression::{Check, Expression, SharedEvaluator},
     write::{BulkWriter, ConflictCheck, Target, WriteOptions, target::Change},
 };
@@ -80,6 +80,15 @@ impl Rewrite {
     /// values, they see an empty table instead, as in PostgreSQL.
     fn keeps_visibility(&self) -> bool {
         !self.sources.iter().any(|source| matches!(source, Source::Computed(_) | Source::Drawn(_)))
+    }
+}
+
+/// Converts the value that the column `old` has in rows that were stored before it was added. Returns it in the stored
+/// form of the column `new`.
+pub(super) fn missing_value(old: &ColumnDescriptor, new: &ColumnDescriptor, source: &Source) -> SqlResult<Option<Bytes>> {
+    match (&old.missing, source) {
+        (Some(stored), Source::Mapped(_, map)) => Ok(Some(alone(new, &map(&value_of(stored, old.column_type)?)?))),
+        (stored, _) => Ok(stored.clone()),
     }
 }
 
@@ -176,12 +185,7 @@ impl<'a> Copier<'a> {
         evaluator: SharedEvaluator<'a>,
     ) -> Self {
         let keeps_visibility = rewrite.keeps_visibility();
-        let Rewrite { mut new, sources, checks } = rewrite;
-        // `missing` is the value of a column in rows that were stored before the column was added. Rewritten rows store
-        // every column, so it is only needed if older snapshots may still read the original rows.
-        for (column, source) in new.columns.iter_mut().zip(&sources) {
-            column.missing.take_if(|_| !keeps_visibility || !matches!(source, Source::Column(_)));
-        }
+        let Rewrite { new, sources, checks } = rewrite;
         let (from, target) = (TableCodec::new(old), Target::for_rewrite(Arc::new(new), checks));
         let drawn = vec![Vec::new(); sources.len()];
         Copier {

@@ -82,7 +82,7 @@ fn converts_values(
 }
 
 /// Returns true if every value of the type `from` is a value of the type `to` in PostgreSQL's stored form.
-fn keeps_bytes(from: ColumnType, to: ColumnType, is_utc: bool) -> bool {
+pub(super) fn keeps_bytes(from: ColumnType, to: ColumnType, is_utc: bool) -> bool {
     const MAX_PRECISION: i32 = 6;
     let ((old, old_mod), new, new_mod) =
         (pg::types::below_domains(from.pg_type.oid(), from.type_mod), to.pg_type.oid(), to.type_mod);

@@ -20,7 +20,7 @@ use pg::{ObjectKind, oids::definer_of_type};
 use super::{
     PendingDdl, domain, foreign_key,
     partition::DdlScope,
-    rewrite::{Rewrite, Source, rewrite},
+    rewrite::{Rewrite, Source, missing_value, rewrite},
 };
 
 /// An ALTER TYPE statement that changes the stored form of the type's values.
@@ -151,11 +151,11 @@ impl Values {
     }
 
     fn rewritten(&self, table: &Table, columns: &[usize]) -> SqlResult<Rewrite> {
-        let (new, mut sources) =
+        let (mut new, mut sources) =
             (foreign_key::next(table), Vec::from_iter((0..table.columns.len()).map(Source::Column)));
         let bound = table.family.partition.as_ref().map_or("", |partition| &partition.constraint);
         for at in columns {
-            let column = &new.columns[*at];
+            let column = &table.columns[*at];
             let (this, oid) = (self.clone(), column.column_type.pg_type.oid());
             if matches!(self.change, Change::Attributes(_)) && table.read_by(bound).contains(at) {
                 return Err(SqlError::unsupported(format!(
@@ -168,6 +168,7 @@ impl Values {
                 other => Ok(other.clone()),
             };
             sources[*at] = Source::Mapped(*at, Arc::new(mapped));
+            new.columns[*at].missing = missing_value(column, column, &sources[*at])?;
         }
         Ok(Rewrite { new, sources, checks: Vec::new() })
     }

@@ -89,7 +89,6 @@ impl Renumbering {
     fn table(&self, old: &TableDescriptor) -> TableDescriptor {
         let mut table = TableDescriptor { id: self.id(old.id), storage_id: self.id(old.id), ..old.clone() };
         for column in &mut table.columns {
-            column.missing = None;
             self.renumber(&mut column.sequence);
             self.column_type(&mut column.column_type);
         }
@@ -204,11 +203,14 @@ pub async fn copy(
     for table in Vec::from_iter(old.tables().filter(|table| is_kept(&table.schema))) {
         let made = copy.by_id(ids.id(table.id)).ok_or_else(|| SqlError::internal("a copied table is missing"))?;
         let source = |at: usize| ids.source(at, table.columns[at].column_type, made.columns[at].column_type);
-        let sources = (0..table.columns.len()).map(source).collect();
-        let rewrite = Rewrite { new: (**made).clone(), sources, checks: Vec::new() };
+        let (sources, mut made) = (Vec::from_iter((0..table.columns.len()).map(source)), (**made).clone());
+        for (at, source) in sources.iter().enumerate() {
+            made.columns[at].missing = super::rewrite::missing_value(&table.columns[at], &made.columns[at], source)?;
+        }
+        let rewrite = Rewrite { new: made.clone(), sources, checks: Vec::new() };
         pending.unpublished.push(made.storage_id);
         pending.changes.expected.insert(table.id, table.version);
-        pending.changes.put.push(Arc::new(TableDescriptor { schema: stored(&made.schema), ..(**made).clone() }));
+        pending.changes.put.push(Arc::new(TableDescriptor { schema: stored(&made.schema), ..made }));
         let settings = catalog::types::FormatSettings::default();
         Copier::new((gateway, backend), table, rewrite, settings.clone(), &settings).copy(&reader).await?;
     }

@@ -1,6 +1,7 @@
 //! The rows of a system table for a statement: from the catalog snapshot, from statistics, or from the cluster.
 
 mod large_objects;
+mod missing_values;
 mod statistics;
 mod statistics_objects;
 
@@ -77,6 +78,9 @@ pub async fn of_scan(
     }
     let table = system::table(snapshot, schema, name)?;
     let table = table.ok_or_else(|| SqlError::unsupported(format!("{schema}.{name}")))?;
+    if name == "pg_attribute" && scan.columns.iter().any(|(_, column)| column == "attmissingval") {
+        return missing_values::fill(table, snapshot);
+    }
     if name == "pg_description" {
         return Ok(large_objects::with_comments(&table, &objects()).await?.map_or(table, Arc::new));
     }

@@ -263,7 +263,7 @@ pub fn alone(column: &ColumnDescriptor, value: &Datum) -> Bytes {
 }
 
 /// Decodes the value from a one-column row that [`alone`] has encoded.
-pub(super) fn value_of(row: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
+pub fn value_of(row: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
     let field = row::Fields::new(StoredValue::Shared(row))?.next_field()?;
     field.map_or(Ok(Datum::Null), |(_, payload)| StoredValue::Shared(row).datum(payload, column_type))
 }

@@ -97,8 +97,13 @@ impl Session {
         if table.family.partitioned_by.is_some() {
             return crate::ddl::hint::check_clusterable(table, index);
         }
+        self.store_hint(table, Hint::Cluster(Some(index.to_owned()))).await
+    }
+
+    /// Changes a table's definition as part of CLUSTER or VACUUM FULL.
+    async fn store_hint(&mut self, table: &Table, hint: Hint) -> SqlResult<()> {
         let name = pg::ddl::RelationName::qualified(&table.schema, &table.name);
-        let actions = vec![AlterAction::Hint(Hint::Cluster(Some(index.to_owned())))];
+        let actions = vec![AlterAction::Hint(hint)];
         let alter = Ddl::AlterTable(AlterTable { class: Class::Table, name, if_exists: false, only: false, actions });
         self.open(false)?;
         self.schema_change(SchemaStatement::Ddl(&alter, CLUSTER), false).await.map(drop)
@@ -143,7 +148,13 @@ impl Session {
         self.catalog.held().await?;
         let locked = if self.is_own(table.id) { Ok(()) } else { self.lock_id((table.id, name), mode, &ask).await };
         self.rebase();
-        let exists = self.snapshot().by_id(table.id).is_some();
+        let now = self.snapshot().by_id(table.id).cloned();
+        let exists = now.is_some();
+        if let Some(now) = now.filter(|now| rewrites && locked.is_ok() && now.shows_missing_values())
+            && catalog.check_owner(&Securable::table(&now)).is_ok()
+        {
+            self.store_hint(&now, Hint::Rewrite).await?;
+        }
         let (state, reason) = match locked {
             Err(error) if !ask.wait && error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => {
                 (SqlState::LOCK_NOT_AVAILABLE, "lock not available")
