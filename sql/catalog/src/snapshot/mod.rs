@@ -252,6 +252,7 @@ impl CatalogSnapshot {
     pub fn creation_schema(&self, name: &RelationName, temporary: bool) -> SqlResult<String> {
         let missing =
             |schema: &str| SqlError::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist"));
+        let denied = |schema: &str| SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, format!("permission denied for schema {schema}"));
         match name.schema.as_deref() {
             None | Some("pg_temp") if temporary => Ok(self.searched.temporary.to_string()),
             None if self.searched.begins_with_temporary => Ok(self.searched.temporary.to_string()),
@@ -260,18 +261,18 @@ impl CatalogSnapshot {
                 SqlState::INVALID_TABLE_DEFINITION,
                 "cannot create temporary relation in non-temporary schema",
             )),
-            None => self.searched.path.first().cloned().ok_or_else(|| {
-                SqlError::new(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected to create in")
-            }),
+            None => match self.searched.path.first() {
+                Some(first) if first == crate::name::INFORMATION_SCHEMA => Err(denied(first)),
+                Some(first) => Ok(first.clone()),
+                None => Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected to create in")),
+            },
             Some("pg_temp") => Ok(self.searched.temporary.to_string()),
             Some(system @ ("pg_catalog" | "pg_toast")) => {
                 let message = format!("permission denied to create \"{system}.{}\"", name.name);
                 Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
                     .with_detail("System catalog modifications are currently disallowed."))
             }
-            Some(system @ ("information_schema" | "flaredb")) => {
-                Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, format!("permission denied for schema {system}")))
-            }
+            Some(system @ ("information_schema" | "flaredb")) => Err(denied(system)),
             Some(schema) if self.has_schema(schema) => Ok(schema.to_owned()),
             Some(other) => Err(missing(other)),
         }
@@ -289,7 +290,10 @@ impl CatalogSnapshot {
                 let before = self.searched.path[..self.searched.builtins_at].iter();
                 before.map(String::as_str).find(|schema| self.has_relation(schema, name))
             }
-            None => self.searched.schemas().find(|schema| self.has_relation(schema, name)),
+            None => self.searched.schemas().find(|schema| {
+                self.has_relation(schema, name)
+                    || (*schema == crate::name::INFORMATION_SCHEMA && pg::relations::named(schema, name).is_some())
+            }),
         }
     }
     /// Looks up a table by name, on the search path if `schema` is `None`. Fails with 42P01 if it does not exist.

@@ -85,7 +85,7 @@ fn schema_for(
     match &create.schema {
         Some(schema) if !catalog.has_schema(schema) => Err(missing(&format!("schema \"{schema}\" does not exist"))),
         Some(schema) => Ok(schema.clone()),
-        None => facts.schemas.first().cloned().ok_or_else(|| missing("no schema has been selected to create in")),
+        None => facts.schemas.first().filter(|first| *first != catalog::system::INFORMATION_SCHEMA).cloned().ok_or_else(|| missing("no schema has been selected to create in")),
     }
 }
 

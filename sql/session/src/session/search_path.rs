@@ -6,7 +6,7 @@ use catalog::{
     CatalogSnapshot, acl,
     descriptor::TEMPORARY,
     snapshot::{SearchPathAndRole, SessionRoles},
-    system::PG_CATALOG,
+    system::{INFORMATION_SCHEMA, PG_CATALOG},
     types::{FormatSettings, values},
 };
 use parking_lot::Mutex;
@@ -52,7 +52,7 @@ impl Session {
                 begins_with_temporary |= path.is_empty() && builtins_at.is_none();
             } else if name == PG_CATALOG {
                 builtins_at.get_or_insert(path.len());
-            } else if catalog.has_schema(name) && catalog.securable_schema(name).is_ok_and(is_usable) {
+            } else if name == INFORMATION_SCHEMA || (catalog.has_schema(name) && catalog.securable_schema(name).is_ok_and(is_usable)) {
                 path.push(name.clone());
             }
         }
