@@ -510,7 +510,8 @@ impl<'a> RequestedObjects<'a> {
         if words.contains("pg_show_all_settings") {
             self.texts.push("pg_settings".to_owned());
         }
-        let standard = words.contains(INFORMATION_SCHEMA);
+        let standard =
+            words.contains(INFORMATION_SCHEMA) || snapshot.searched().schemas().any(|own| own == INFORMATION_SCHEMA);
         for word in &words {
             let system = [(PG_CATALOG, word.starts_with("pg_")), (INFORMATION_SCHEMA, standard)];
             let named = system.iter().filter(|(_, may_be)| *may_be && !pg::relations::is_known(word));
@@ -543,6 +544,10 @@ impl<'a> RequestedObjects<'a> {
         }
         let spoken = words.iter().filter_map(|word| spoken_kind(word)).flat_map(|kind| snapshot.of_kind(kind));
         spoken.for_each(|object| self.object(object));
+        // The comparisons of an extension's type are no objects of their own.
+        if words.iter().any(|word| spoken_kind(word) == Some(ObjectKind::Operator)) {
+            snapshot.of_kind(ObjectKind::Type).filter(|own| own.extension.is_some()).for_each(|own| self.object(own));
+        }
     }
 
     /// Collects the triggers and rules of all tables and views collected so far.

@@ -22,18 +22,6 @@ const LENGTH_BYTES: usize = 4;
 /// The greatest size of a character in UTF-8, in bytes.
 const CHARACTER_BYTES: usize = 4;
 
-/// The oids of PostgreSQL 15's system tables that have a TOAST table, each with the oid of that. Its index has the
-/// next oid.
-#[rustfmt::skip]
-const OF_SYSTEM_TABLES: [(u32, u32); 40] = [
-    (826, 4143), (1213, 4185), (1247, 4171), (1255, 2836), (1260, 4175), (1262, 4177), (1417, 4151), (1418, 4173),
-    (2328, 4149), (2396, 2846), (2600, 4159), (2604, 2830), (2606, 2832), (2609, 2834), (2612, 4157), (2615, 4163),
-    (2618, 2838), (2619, 2840), (2620, 2336), (2964, 2966), (3079, 4147), (3118, 4153), (3256, 4167), (3350, 4165),
-    (3381, 3439), (3394, 4155), (3429, 3430), (3456, 6175), (3466, 4145), (3592, 4060), (3596, 3598), (3600, 4169),
-    (6000, 4181), (6100, 4183), (6106, 6228), (6243, 6244), (13_391, 13_394), (13_396, 13_399), (13_401, 13_404),
-    (13_406, 13_409),
-];
-
 /// A TOAST table with its index.
 #[derive(Clone, Copy, Debug)]
 pub struct ToastTable<'a> {
@@ -55,7 +43,7 @@ impl<'a> ToastTable<'a> {
 
     /// Returns the TOAST tables of the system tables.
     pub fn of_system_tables() -> impl Iterator<Item = Self> {
-        OF_SYSTEM_TABLES.into_iter().map(|(owner, oid)| ToastTable { oid, owner, temporary_schema: None })
+        pg::relations::TOAST_TABLES.into_iter().map(|(owner, oid)| ToastTable { oid, owner, temporary_schema: None })
     }
 
     /// Returns the TOAST tables of a database.

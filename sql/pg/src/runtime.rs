@@ -18,6 +18,7 @@ use crate::{
     AnalyzerCatalog, Host, NoHost, SessionSnapshot,
     catalog::{authority::Authority, session_snapshot::VERSION, thread_types, thread_types::RetainTypesGuard, types},
     compat::{lsn_output, pg15},
+    extensions::object_names,
     functions::{
         call_scope::{CallScope, TransitionRows},
         overrides,
@@ -250,39 +251,10 @@ impl<'a> Runtime<'a> {
 
     /// Returns the text form of a non-NULL value, using the output function of the type `oid`.
     pub fn output(&self, oid: u32, value: &Value) -> Result<String> {
-        let (mut text, (oid, value)) = (Vec::new(), lsn_output::printable(oid, value));
+        let value = object_names::printable(oid, value, self);
+        let (mut text, (oid, value)) = (Vec::new(), lsn_output::printable(oid, &value));
         rupg_func::output(oid, &value, self, &mut text)?;
-        let text = String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))?;
-        match &*value {
-            Value::Oid(relation) if oid == rupg_types::oid::REGCLASS => {
-                Ok(crate::relations::regclass::output(*relation, self).unwrap_or(text))
-            }
-            Value::Oid(operator) if oid == rupg_types::oid::REGOPERATOR => self.with_operand_types(*operator, text),
-            _ => Ok(text),
-        }
-    }
-
-    /// Corrects the text of a `regoperator`. The rupg library names neither user-defined types nor the operators that
-    /// come with the types of extensions.
-    fn with_operand_types(&self, operator: u32, text: String) -> Result<String> {
-        let Some(names) = self.names().filter(|_| crate::oids::object_of(operator).is_some()) else { return Ok(text) };
-        let catalog = names.catalog();
-        let created = catalog.operator(operator).zip(text.rsplit_once('('));
-        let found = created.map(|(row, (name, _))| (name.to_owned(), [row.left, row.right])).or_else(|| {
-            let own = crate::extensions::base_type::members::operators(catalog)
-                .into_iter()
-                .find(|own| own.oid == operator)?;
-            let schema = catalog.schema(own.namespace).map_or("public", |schema| &schema.name);
-            let is_visible = self.facts.schemas.iter().any(|searched| searched == schema);
-            let qualifier =
-                if is_visible { String::new() } else { format!("{}.", crate::parse::parsed::quoted(schema)) };
-            Some((qualifier + rupg_pgcatalog::builtin::operator_by_oid(own.like)?.name, own.operands))
-        });
-        let Some((name, types)) = found else { return Ok(text) };
-        let shown = |of: u32| {
-            if of == 0 { Ok("NONE".to_owned()) } else { self.output(rupg_types::oid::REGTYPE, &Value::Oid(of)) }
-        };
-        Ok(format!("{name}({},{})", shown(types[0])?, shown(types[1])?))
+        String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))
     }
 
     /// Returns a copy of the session snapshot [`Runtime::facts`] with the current values of the settings that a

@@ -125,6 +125,13 @@ pub fn rows_of(groups: &[Group], table: &SystemTable, name: &str) -> SqlResult<p
 /// Returns a system table's rows from the crate `pg`: for user-defined objects if `of_users`, else for built-in ones.
 fn read(names: &Arc<pg::AnalyzerCatalog>, table: &SystemTable, name: &str, of_users: bool) -> SqlResult<pg::Rows> {
     let mut rows = pg::system_rows::of(names, name, table.columns(), of_users)?.unwrap_or_default();
+    if let Some(at) = table.place("typdefault") {
+        for row in &mut rows {
+            if let Value::Text(default) = &mut row[at] {
+                *default = names.with_object_names(default, &pg::SessionSnapshot::default().schemas);
+            }
+        }
+    }
     // The analyser numbers temporary schemas by itself.
     if let Some(at) = table.columns().iter().position(|(column, _)| of_users && column.ends_with("namespace")) {
         for row in &mut rows {

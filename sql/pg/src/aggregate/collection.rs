@@ -7,6 +7,7 @@ use crate::{
     Runtime,
     compat::lsn_output,
     eval::{self, function::LARGE_VALUE_BYTES},
+    extensions::object_names,
 };
 
 #[derive(Clone)]
@@ -40,7 +41,8 @@ enum Items {
 }
 
 fn append_json(of: u32, value: &Value, is_key: bool, runtime: &Runtime<'_>, text: &mut String) -> Result<()> {
-    let (of, value) = lsn_output::printable(of, value);
+    let value = object_names::printable(of, value, runtime);
+    let (of, value) = lsn_output::printable(of, &value);
     rupg_func::json_value(of, &value, is_key, runtime, text)
 }
 

@@ -7,7 +7,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_func::{Call, Kernel};
 use rupg_types::{NumericSign, Value, oid};
 
-use crate::{parse::input_values, relations::regclass};
+use crate::{extensions::object_names, parse::input_values};
 
 /// The `pg_proc.oid` of each function, and its kernel.
 const KERNELS: &[(u32, Kernel)] = &[
@@ -115,7 +115,7 @@ fn committed_labels<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Res
 /// The cast from `text` to `regclass` also finds the system views.
 fn text_to_regclass<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Text(name)] = arguments else { return original(OID, call, arguments) };
-    regclass::input(oid::REGCLASS, name, original(OID, call, arguments), call.session)
+    object_names::input(oid::REGCLASS, name, original(OID, call, arguments), call.session)
 }
 
 /// `to_regclass` and its kin return NULL for a missing object, but fail for a malformed name or an unknown
@@ -127,7 +127,7 @@ fn find_object(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let name = format!("{name}{}", if is_oid { " " } else { "" });
     let has_argument_types = matches!(call.ret, oid::REGPROCEDURE | oid::REGOPERATOR);
     let parsed = rupg_func::input_soft(call.ret, &name, -1, call.session)?;
-    match regclass::input(call.ret, &name, parsed, call.session) {
+    match object_names::input(call.ret, &name, parsed, call.session) {
         Err(error) if has_argument_types && error.state() == SqlState::UNDEFINED_OBJECT => Err(error),
         Err(error) if !matches!(error.state().as_str(), "42602" | "22P02" | "42P02" | "54023") => Ok(Value::Null),
         found => found,

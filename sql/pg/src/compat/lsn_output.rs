@@ -10,19 +10,21 @@ use rupg_func::{base_type, is_row_type};
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Value, oid};
 
-/// Returns true if a call could print a `pg_lsn`: the built-in function converts arguments of any type to text or JSON,
-/// like `concat` or `to_json`, and the argument `types` may contain a `pg_lsn`.
+/// Returns true if a call could print a `pg_lsn` or an [object's name](crate::extensions::object_names): the built-in
+/// function converts its arguments to text or JSON, like `concat` or `to_json`, and their `types` may contain one.
 pub(crate) fn applies(function: &ProcRow, types: &[u32]) -> bool {
     let is_pseudo_type = |of: &u32| builtin::type_by_oid(*of).is_some_and(|row| row.kind == b'p');
     function.oid < rupg_catalog::FIRST_NORMAL_OID
-        && matches!(function.rettype, oid::TEXT | oid::JSON | oid::JSONB)
-        && function.argtypes.iter().any(is_pseudo_type)
+        && (function.rettype == oid::CSTRING
+            || matches!(function.rettype, oid::TEXT | oid::JSON | oid::JSONB)
+                && function.argtypes.iter().any(is_pseudo_type))
         && types.iter().any(|of| may_contain(*of))
 }
 
 fn may_contain(type_oid: u32) -> bool {
     let of = base_type(type_oid);
     matches!(of, oid::PG_LSN | oid::PG_NDISTINCT | oid::PG_DEPENDENCIES | oid::ANYARRAY)
+        || crate::extensions::object_names::alias_type(of).is_some()
         || is_row_type(of)
         || (element(of) != 0 && may_contain(element(of)))
 }

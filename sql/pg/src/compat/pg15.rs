@@ -249,8 +249,10 @@ pub(crate) fn input_text(oid: u32, text: &str) -> Result<Cow<'_, str>> {
 
 /// Calls the input function of the type `oid`, with the syntax of PostgreSQL 15.
 pub(crate) fn input(oid: u32, text: &str, session: &dyn rupg_func::Session) -> Result<Value> {
-    let parsed = rupg_func::input(oid, &input_text(oid, text)?, -1, session);
-    input_values::checked(oid, text, crate::relations::regclass::input(oid, text, parsed, session)?)
+    if crate::extensions::object_names::occur_in_type(oid, session.catalog()) {
+        return crate::extensions::base_type::forms::input(oid, text, -1, session);
+    }
+    input_values::checked(oid, text, rupg_func::input(oid, &input_text(oid, text)?, -1, session)?)
 }
 
 /// Changes the error for an unknown name of `regclass` or its kin to 3F000 if its schema is unknown too.

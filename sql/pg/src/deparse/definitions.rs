@@ -3,7 +3,7 @@
 
 use rupg_analyze::view_query;
 use rupg_catalog::{Column, RelKind};
-use rupg_common::{Error, Result};
+use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin;
 use rupg_sql::Lexer;
@@ -138,7 +138,7 @@ impl AnalyzerCatalog {
         } else {
             Parentheses::of_format(pretty)
         };
-        Ok(text?.map(|text| self.with_collate_clauses(&text, parentheses, schemas)))
+        Ok(text?.map(|text| self.completed_text(&text, parentheses, schemas)))
     }
 
     /// Calls one of PostgreSQL's catalog information functions, given by its `pg_proc.oid`.
@@ -214,7 +214,7 @@ impl AnalyzerCatalog {
         let shown = |number: i32, pretty: bool| {
             let arguments = [Value::Oid(oid), Value::Int4(number), Value::Bool(pretty)];
             match prepared.inquire(PG_GET_INDEXDEF, &arguments, schemas)? {
-                Value::Text(text) => Ok(self.with_collate_clauses(&tidied(&text), Parentheses::ExceptKeys, schemas)),
+                Value::Text(text) => Ok(self.completed_text(&tidied(&text), Parentheses::ExceptKeys, schemas)),
                 _ => Err(Error::internal(format!("index {name} has no text"))),
             }
         };
@@ -239,9 +239,7 @@ impl AnalyzerCatalog {
         let shown = |pretty: bool| {
             let arguments = [Value::Text(stored.clone()), Value::Oid(table), Value::Bool(pretty)];
             match names.inquire(PG_GET_EXPR, &arguments, schemas)? {
-                Value::Text(text) => {
-                    Ok(self.with_collate_clauses(&tidied(&text), Parentheses::of_format(pretty), schemas))
-                }
+                Value::Text(text) => Ok(self.completed_text(&tidied(&text), Parentheses::of_format(pretty), schemas)),
                 _ => Err(Error::internal("an expression without a text")),
             }
         };
@@ -259,7 +257,7 @@ impl AnalyzerCatalog {
         let (args, ret) = (&[crate::oid::OID, crate::oid::INT4], crate::oid::TEXT);
         let call = Call { session: &runtime, args, ret, variadic: false, want: None };
         match kernel(&call, &[Value::Oid(function), Value::Int4(number)])? {
-            Value::Text(text) => Ok(Some(self.with_collate_clauses(&text, Parentheses::All, schemas))),
+            Value::Text(text) => Ok(Some(self.completed_text(&text, Parentheses::All, schemas))),
             _ => Ok(None),
         }
     }
@@ -423,10 +421,16 @@ impl AnalyzerCatalog {
         }
         let call = Call { session: &runtime, args: &[crate::oid::OID], ret: returns, variadic: false, want: None };
         let arguments = [Value::Oid(oid), Value::Bool(pretty)];
-        match kernel(&call, if pretty { &arguments } else { &arguments[..1] })? {
+        let shown = kernel(&call, if pretty { &arguments } else { &arguments[..1] });
+        // The rupg library analyses a view again by itself, and does not find every object that a constant may name.
+        let missing = [SqlState::UNDEFINED_TABLE, SqlState::UNDEFINED_FUNCTION];
+        if what == DefinitionFunction::View && shown.as_ref().is_err_and(|error| missing.contains(&error.state())) {
+            return self.shown_with(what, (oid, false), facts);
+        }
+        match shown? {
             Value::Text(text) if what == DefinitionFunction::View => {
                 let plain = self.query_of_view(oid, (self, facts))?.unwrap_or_default();
-                let text = self.with_collate_clauses(&text, Parentheses::of_format(pretty), &facts.schemas);
+                let text = self.completed_text(&text, Parentheses::of_format(pretty), &facts.schemas);
                 Ok(Some(pretty::corrected(&format!("{plain};"), &text)))
             }
             Value::Text(text) => Ok(Some(tidied(&text))),
@@ -441,7 +445,7 @@ impl AnalyzerCatalog {
         let gone = || Error::internal(format!("the condition {id} of a policy is missing"));
         let query = view_query(&runtime, oids::oid_of_relation(id))?.ok_or_else(gone)?;
         let text = rupg_func::view_statement(&query, "v", &[], &runtime)?;
-        let text = self.with_collate_clauses(&text, Parentheses::All, schemas);
+        let text = self.completed_text(&text, Parentheses::All, schemas);
         // Cut the condition out of the deparsed view. Then unindent its subqueries by one level, to match the format of
         // a standalone expression.
         let condition = text.split_once("\n  WHERE").ok_or_else(gone)?.1;

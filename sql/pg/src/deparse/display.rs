@@ -12,12 +12,13 @@ use rupg_common::Result;
 use rupg_pgcatalog::builtin;
 
 use crate::{
-    AnalyzerCatalog,
+    AnalyzerCatalog, SessionSnapshot,
     catalog::types,
-    extensions::base_type,
+    extensions::{base_type, object_names},
     oids,
     oids::{MAX_OBJECTS, OWNER, PUBLIC},
     parse::walk::visit_mut,
+    runtime::Runtime,
 };
 
 /// Prepares one definition for deparsing, by replacing operators outside the search path with stand-in operators named
@@ -112,6 +113,12 @@ impl<'a> Display<'a> {
                     let made = self.names.catalog().operator(*operator).map(|made| (made.namespace, &*made.name));
                     let own = made.or_else(|| of_base_type(*oid, args));
                     *operator = own.and_then(|own| self.qualified(own, "")).unwrap_or(*operator);
+                }
+                // The rupg library would write `???` for a user-defined type in a `regoperator`.
+                ExprKind::Const(value) if object_names::occur_in(expr.ty, value) => {
+                    let facts = SessionSnapshot { schemas: self.schemas.to_vec(), ..SessionSnapshot::default() };
+                    let runtime = Runtime::for_output(&facts, self.names);
+                    *value = object_names::printable(expr.ty, value, &runtime).into_owned();
                 }
                 ExprKind::ScalarArrayOp { func, any, args } => {
                     let behind = if *any { " ANY" } else { " ALL" };

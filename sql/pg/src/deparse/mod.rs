@@ -1,5 +1,6 @@
 //! Deparsing: turns analysed objects and expressions back into SQL text, for dumps and for EXPLAIN.
 
+mod constants;
 pub mod definitions;
 pub(crate) mod display;
 pub mod domains;

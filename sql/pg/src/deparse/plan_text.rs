@@ -86,7 +86,11 @@ impl ExprPrinter<'_> {
 
     /// Formats a constant. Falls back to `?::type` for an anonymous record, which the rupg library cannot serialize.
     fn constant(&self, expr: &Expr) -> String {
-        let text = node::write(expr).and_then(|stored| rupg_func::deparse_expression(&stored, self.runtime));
+        let mut expr = expr.clone();
+        if let ExprKind::Const(value) = &mut expr.kind {
+            *value = crate::extensions::object_names::printable(expr.ty, value, self.runtime).into_owned();
+        }
+        let text = node::write(&expr).and_then(|stored| rupg_func::deparse_expression(&stored, self.runtime));
         text.unwrap_or_else(|_| format!("?::{}", rupg_func::type_message_name(expr.ty, self.runtime)))
     }
 

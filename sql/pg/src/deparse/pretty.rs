@@ -82,6 +82,7 @@ fn merge(plain: &Words<'_>, pretty: &Words<'_>) -> Option<String> {
             places.push(to);
         } else if own == shown
             || own.starts_with("OPERATOR(")
+            || (own.starts_with('\'') && shown.starts_with('\''))
             || own.strip_prefix(shown).is_some_and(|rest| rest.starts_with('_'))
         {
             let text = std::mem::take(&mut prefix) + own;

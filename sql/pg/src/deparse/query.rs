@@ -52,7 +52,7 @@ impl AnalyzerCatalog {
             }
         }
         let text = only.write(rupg_func::view_statement(&query, "v", columns, &runtime)?);
-        let text = names.with_collate_clauses(&text, Parentheses::All, &facts.schemas);
+        let text = names.completed_text(&text, Parentheses::All, &facts.schemas);
         let text = text.strip_prefix(HEAD).ok_or_else(|| Error::internal("a deparsed query has no text"))?;
         names.with_aggregates(&markers::write(tidied(text)), &facts.schemas)
     }

@@ -57,7 +57,7 @@ impl StatementDeparser<'_> {
     fn uncorrected(&self, rule: &Rule, names: &AnalyzerCatalog) -> Result<String> {
         let text =
             names.shown_with(DefinitionFunction::Rule, (rule.oid, self.pretty), self.facts)?.ok_or_else(unsupported)?;
-        Ok(names.with_collate_clauses(&text, Parentheses::of_format(self.pretty), &self.facts.schemas))
+        Ok(names.completed_text(&text, Parentheses::of_format(self.pretty), &self.facts.schemas))
     }
 
     /// Deparses the rule without its actions. `text` is its source up to the keyword DO.

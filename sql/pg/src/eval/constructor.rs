@@ -11,6 +11,7 @@ use super::{
     compiler::Compiler,
     node::{Node, malformed, values},
 };
+use crate::extensions::object_names;
 
 /// Converts a value to an array element, where NULL is `None`.
 pub(super) fn as_element(value: Value) -> Option<Value> {
@@ -124,11 +125,13 @@ impl Compiler<'_> {
     }
 
     pub fn xml(self, xml: &XmlExpr) -> Result<Node> {
+        let types = Vec::from_iter(xml.children().into_iter().map(|argument| argument.ty));
         let (arguments, xml) = (self.compile_all(xml.children())?, xml.clone());
         Ok(Node::computation(move |scope| {
             let arguments = values(&arguments, scope)?;
             scope.runtime().activate();
-            rupg_func::xml_expr(&xml, &arguments, scope.runtime())
+            let with_names = object_names::printable_arguments(&types, &arguments, scope.runtime());
+            rupg_func::xml_expr(&xml, with_names.as_deref().unwrap_or(&arguments), scope.runtime())
         }))
     }
 }

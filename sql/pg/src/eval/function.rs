@@ -49,9 +49,9 @@ pub(crate) struct Function {
     pub fast_path: Option<FastPath>,
     types: Vec<u32>,
     is_variadic: bool,
-    /// True if the function may print a `pg_lsn` argument, which must then get PostgreSQL 15's format; see
+    /// True if the function may print an argument that the rupg library would format wrongly; see
     /// [`lsn_output::applies`].
-    may_show_lsn: bool,
+    prints_arguments: bool,
     /// True if the last argument names a collation that makes no difference for ASCII texts.
     ignores_cases_for_ascii: bool,
     body: Body,
@@ -116,7 +116,7 @@ impl Function {
             row,
             result,
             fast_path: code.fast_path.or_else(of_collation),
-            may_show_lsn: lsn_output::applies(row, &types),
+            prints_arguments: lsn_output::applies(row, &types),
             types,
             is_variadic: false,
             ignores_cases_for_ascii: false,
@@ -194,8 +194,8 @@ impl Function {
             {
                 Ok(value)
             }
-            _ if self.may_show_lsn
-                && let Some(value) = self.call_with_lsn(arguments, runtime) =>
+            _ if self.prints_arguments
+                && let Some(value) = self.call_with_printable(arguments, runtime) =>
             {
                 value
             }
@@ -227,11 +227,13 @@ impl Function {
         }
     }
 
-    /// Calls the function with its `pg_lsn` arguments converted to text. Returns `None` without calling if there are
-    /// none.
-    fn call_with_lsn(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Option<Result<Value>> {
+    /// Calls the function with the `pg_lsn` values and object names in its arguments converted to text. Returns `None`
+    /// without calling if there are none.
+    fn call_with_printable(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Option<Result<Value>> {
         runtime.activate();
-        let (types, arguments) = lsn_output::printable_arguments(&self.types, arguments)?;
+        let with_names = crate::extensions::object_names::printable_arguments(&self.types, arguments, runtime);
+        let with_both = lsn_output::printable_arguments(&self.types, with_names.as_deref().unwrap_or(arguments));
+        let (types, arguments) = with_both.or_else(|| with_names.map(|arguments| (self.types.clone(), arguments)))?;
         Some(NativeCode::of(self.row).kernel?(&Call { args: &types, ..self.frame(runtime) }, &arguments))
     }
 

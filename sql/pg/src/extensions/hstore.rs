@@ -10,7 +10,7 @@ use rupg_types::{Array, ArrayDim, Record, Recv, Value, oid};
 use super::{
     Extension, array,
     base_type::{BaseType, forms},
-    text,
+    object_names, text,
 };
 
 pub(super) const EXTENSION: Extension = Extension {
@@ -333,8 +333,8 @@ fn row(call: &Call<'_>, arguments: &[Value]) -> Result<(Record, Vec<(String, i32
 fn from_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let ((record, fields), mut pairs) = (row(call, arguments)?, Pairs::default());
     for ((of, value), (name, _)) in record.types.iter().zip(&record.values).zip(fields) {
-        let mut out = Vec::new();
-        let shown = (!value.is_null()).then(|| rupg_func::output(*of, value, call.session, &mut out)).transpose()?;
+        let (mut out, value) = (Vec::new(), object_names::printable(*of, value, call.session));
+        let shown = (!value.is_null()).then(|| rupg_func::output(*of, &value, call.session, &mut out)).transpose()?;
         pairs.add(name, shown.map(|()| String::from_utf8_lossy(&out).into_owned()));
     }
     Ok(pairs.value())

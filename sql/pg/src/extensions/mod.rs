@@ -18,6 +18,7 @@ mod citext;
 mod fuzzystrmatch;
 mod hstore;
 pub(crate) mod ltree;
+pub(crate) mod object_names;
 mod pg_stat_statements;
 pub(crate) mod pg_trgm;
 mod pgcrypto;

@@ -6,7 +6,7 @@
 //!   └─ p2  DEFAULT            rows of p: those of p1 and p2
 //! ```
 
-use rupg_analyze::{Expr, node};
+use rupg_analyze::{Expr, ExprKind, node};
 use rupg_catalog::{PartitionBound, RangeDatum, RelKind, Relation};
 use rupg_common::{Error, Result};
 use rupg_sql::nodes::{Node, PartitionBoundSpec};
@@ -16,6 +16,7 @@ use crate::{
     AnalyzerCatalog, DefinitionFunction, SessionSnapshot,
     catalog::{aliases, thread_types},
     collation::Collator,
+    extensions::{base_type::forms, object_names},
     functions::partition_classes::{hashed_pair, key_expressions, user_class},
     oids::{id_of, object_of, oid_of},
     parse::parsed::{not_yet, parse, qualified},
@@ -93,12 +94,18 @@ impl AnalyzerCatalog {
     pub fn partition_bound(&self, id: u32) -> Result<String> {
         let of = self.catalog().relation(oid_of(id)).and_then(|relation| relation.partition_of.as_ref());
         let of = of.ok_or_else(|| Error::internal("a table did not become a partition"))?;
-        let runtime = SessionSnapshot::default();
-        rupg_func::deparse_relation_expression(
-            &node::write_bound(&of.bound),
-            of.parent,
-            &Runtime::naming(&runtime, self),
-        )
+        let (facts, mut bound) = (SessionSnapshot::default(), of.bound.clone());
+        let runtime = Runtime::naming(&facts, self);
+        for stored in constants_of(&mut bound) {
+            let mut constant = node::read(stored)?;
+            if let ExprKind::Const(value) = &mut constant.kind
+                && object_names::occur_in(constant.ty, value)
+            {
+                *value = object_names::printable(constant.ty, value, &runtime).into_owned();
+                *stored = node::write(&constant)?;
+            }
+        }
+        rupg_func::deparse_relation_expression(&node::write_bound(&bound), of.parent, &runtime)
     }
 
     /// Returns the id and the partition constraint of each partition that `is_wanted` selects.
@@ -176,7 +183,10 @@ impl AnalyzerCatalog {
         let runtime = if is_builtin { Runtime::about(&facts, 0) } else { Runtime::naming(&facts, self) };
         let constant = |node: &Option<Node>, (oid, type_mod): (u32, i32)| {
             let Some(text) = node.as_ref().map(constant_text).transpose()?.flatten() else { return Ok(None) };
-            let value = rupg_func::input(oid, &text, type_mod, &runtime)?;
+            let value = match object_names::occur_in_type(oid, Some(&**self.catalog())) {
+                true => forms::input(oid, &text, type_mod, &runtime)?,
+                false => rupg_func::input(oid, &text, type_mod, &runtime)?,
+            };
             node::write(&Expr::constant(value, oid, type_mod, None)).map(Some)
         };
         let edge = |(node, of): (&Option<Node>, &(u32, i32))| match node {
@@ -198,6 +208,18 @@ impl AnalyzerCatalog {
                 upper: said.upperdatums.iter().zip(&types).map(edge).collect::<Result<_>>()?,
             },
         })
+    }
+}
+
+/// Returns the constants of a bound, each in the rupg library's serialized node format.
+fn constants_of(bound: &mut PartitionBound) -> Vec<&mut String> {
+    match bound {
+        PartitionBound::List(values) => values.iter_mut().flatten().collect(),
+        PartitionBound::Range { lower, upper } => {
+            let edges = lower.iter_mut().chain(upper);
+            edges.filter_map(|edge| if let RangeDatum::Value(stored) = edge { Some(stored) } else { None }).collect()
+        }
+        PartitionBound::Default | PartitionBound::Hash { .. } => Vec::new(),
     }
 }
 

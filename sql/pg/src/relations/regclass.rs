@@ -4,43 +4,94 @@
 //! must have the oid that `pg_class` shows.
 
 use rupg_common::{Result, SqlState};
-use rupg_func::Session;
-use rupg_types::{Value, oid};
+use rupg_func::{Session, quote_identifier};
+use rupg_types::Value;
 
-use super::{PG_CATALOG, SystemRelation};
+use super::{PG_CATALOG, TOAST_TABLES};
 use crate::oids;
 
-/// Corrects `parsed`, the rupg library's result for the input `text` of the type `of`. Changes only a `regclass`.
-pub(crate) fn input(of: u32, text: &str, parsed: Result<Value>, session: &dyn Session) -> Result<Value> {
-    if of != oid::REGCLASS {
+const PG_TOAST: &str = "pg_toast";
+
+/// Corrects `parsed`, the rupg library's result for the `regclass` input `text`.
+pub(crate) fn input(text: &str, parsed: Result<Value>, session: &dyn Session) -> Result<Value> {
+    let missing = [SqlState::UNDEFINED_TABLE, SqlState::UNDEFINED_SCHEMA];
+    if parsed.as_ref().is_err_and(|error| !missing.contains(&error.state())) {
         return parsed;
     }
-    let relation = match &parsed {
-        Ok(Value::Oid(internal)) => with_internal_oid(*internal),
-        Err(error) if [SqlState::UNDEFINED_TABLE, SqlState::UNDEFINED_SCHEMA].contains(&error.state()) => {
-            with_name(text, session)
-        }
+    let found = match &rupg_types::qualified_name_list(text).unwrap_or_default()[..] {
+        [name] if is_system_name(name) => first_on_path(name, session),
+        [.., schema, name] => system_oid(schema, name),
         _ => None,
     };
-    relation.map_or(parsed, |relation| Ok(Value::Oid(relation.oid)))
+    found.map_or(parsed, |oid| Ok(Value::Oid(oid)))
 }
 
-/// Returns the text form of the `regclass` with this oid, if it is one of these relations.
+/// Returns the text form of a `regclass` if it is one of these relations, or has the name of one and may be hidden by
+/// it.
 pub(crate) fn output(oid: u32, session: &dyn Session) -> Option<String> {
-    let relation = super::all().iter().find(|known| known.oid == oid && !super::is_known(known.name))?;
-    let is_visible = relation.schema == PG_CATALOG || session.schemas().iter().any(|own| own == relation.schema);
-    Some(if is_visible { relation.name.to_owned() } else { format!("{}.{}", relation.schema, relation.name) })
+    let (schema, name) = system_name(oid).or_else(|| {
+        let catalog = session.catalog()?;
+        let own = catalog.relation(oid).filter(|own| !oids::is_system(oid) && is_system_name(&own.name))?;
+        let schema = if own.namespace == oids::PUBLIC { "public" } else { &catalog.schema(own.namespace)?.name };
+        Some((schema.to_owned(), own.name.clone()))
+    })?;
+    Some(match first_on_path(&name, session) == Some(oid) {
+        true => quote_identifier(&name),
+        false => format!("{}.{}", quote_identifier(&schema), quote_identifier(&name)),
+    })
 }
 
-fn with_internal_oid(internal: u32) -> Option<&'static SystemRelation> {
-    super::all().get(oids::system_place(internal)?.checked_sub(oids::OWN)? as usize)
+fn is_system_name(name: &str) -> bool {
+    super::all().iter().any(|known| known.name == name)
 }
 
-fn with_name(text: &str, session: &dyn Session) -> Option<&'static SystemRelation> {
-    match &rupg_types::qualified_name_list(text).ok()?[..] {
-        [name] => super::named(PG_CATALOG, name)
-            .or_else(|| session.schemas().iter().find_map(|schema| super::named(schema, name))),
-        [.., schema, name] => super::named(schema, name),
-        [] => None,
+/// Returns the schema and the name of a system relation, of its TOAST table, or of that table's index.
+fn system_name(oid: u32) -> Option<(String, String)> {
+    if oid >= rupg_catalog::FIRST_NORMAL_OID {
+        return None;
+    }
+    if let Some(known) = super::all().iter().find(|known| known.oid == oid) {
+        return Some((known.schema.to_owned(), known.name.to_owned()));
+    }
+    let (owner, toast) = TOAST_TABLES.into_iter().find(|(_, toast)| [*toast, *toast + 1].contains(&oid))?;
+    Some((PG_TOAST.to_owned(), format!("pg_toast_{owner}{}", if oid == toast { "" } else { "_index" })))
+}
+
+/// The inverse of [`system_name`].
+fn system_oid(schema: &str, name: &str) -> Option<u32> {
+    if schema != PG_TOAST {
+        return super::named(schema, name).map(|known| known.oid);
+    }
+    let number = name.strip_prefix("pg_toast_")?;
+    let (number, offset) = number.strip_suffix("_index").map_or((number, 0), |number| (number, 1));
+    TOAST_TABLES.into_iter().find(|(owner, _)| owner.to_string() == number).map(|(_, toast)| toast + offset)
+}
+
+/// Returns the oid of the relation that the search path finds under `name`.
+fn first_on_path(name: &str, session: &dyn Session) -> Option<u32> {
+    let mut path = session.schemas();
+    if !path.iter().any(|schema| schema == PG_CATALOG) {
+        path.insert(0, PG_CATALOG.to_owned());
+    }
+    path.iter().find_map(|schema| {
+        system_oid(schema, name).or_else(|| {
+            let catalog = session.catalog()?;
+            let namespace = if schema == "public" { oids::PUBLIC } else { catalog.schema_by_name(schema)?.oid };
+            catalog.relation_by_name(namespace, name).map(|own| own.oid)
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_and_oids_correspond() {
+        let toast = TOAST_TABLES.into_iter().flat_map(|(_, toast)| [toast, toast + 1]);
+        for oid in super::super::all().iter().map(|known| known.oid).chain(toast) {
+            let (schema, name) = system_name(oid).unwrap();
+            assert_eq!(system_oid(&schema, &name), Some(oid));
+        }
     }
 }

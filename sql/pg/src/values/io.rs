@@ -247,8 +247,7 @@ impl AnalyzerCatalog {
     /// Parses a value of `regclass` or another `reg*` type, by looking up the name in this catalog. Fails with 42P01,
     /// 42704 or 42883 for an unknown name.
     pub fn input(&self, oid: u32, text: &str, facts: &SessionSnapshot) -> Result<Value> {
-        let runtime = Runtime::naming(facts, self);
-        crate::relations::regclass::input(oid, text, rupg_func::input(oid, text, -1, &runtime), &runtime)
+        forms::input(oid, text, -1, &Runtime::naming(facts, self))
     }
     /// Returns the binary form of a value whose type needs this catalog, such as a row that contains table rows.
     pub fn send(&self, oid: u32, value: &Value) -> Result<Vec<u8>> {

@@ -8,7 +8,10 @@ use rupg_func::Session;
 use rupg_types::{Array, Record, Recv, Value, oid};
 
 use super::{BaseType, below, element, is_distinct, within};
-use crate::parse::row_text::{fields, split_row};
+use crate::{
+    extensions::object_names,
+    parse::row_text::{fields, split_row},
+};
 
 /// Transforms one value of an extension-defined type, given as its output text. `None` leaves the value unchanged.
 pub(super) type Change<'a> = &'a dyn Fn(&BaseType, &str) -> Result<Option<Value>>;
@@ -48,12 +51,13 @@ pub(crate) fn fit(of: u32, mut value: Value, type_mod: i32) -> Result<Value> {
 }
 
 /// Parses the text form of a value of any type. Values of extension-defined types, also inside arrays and rows, are
-/// parsed by the extension's own input function.
+/// parsed by the extension's own input function, and the names of objects by [`object_names`].
 pub(crate) fn input(of: u32, text: &str, type_mod: i32, session: &dyn Session) -> Result<Value> {
-    if !needs_own_input(of, session) {
+    let has_inner_names = object_names::occur_in_type(of, session.catalog()) && object_names::alias_type(of).is_none();
+    if !has_inner_names && !needs_own_input(of, session) {
         crate::parse::number_syntax::check_input(of, text, session)?;
         let parsed = rupg_func::input(of, text, type_mod, session);
-        let value = crate::relations::regclass::input(of, text, parsed, session)?;
+        let value = object_names::input(of, text, parsed, session)?;
         return crate::parse::input_values::checked(of, text, value);
     }
     let (of, type_mod) = rupg_analyze::types::base_typmod(of, type_mod);

@@ -4,12 +4,13 @@
 //! The rupg library does not support user-defined base types, so this module emulates them with features that rupg has.
 //!
 //! ```text
-//!   catalog   the rows that present the type to the analyser
-//!   retype    restores the type `citext` where the analyser has chosen `text`
-//!   lower     replaces casts, comparisons and sorts with calls of `runtime`
-//!   members   the comparisons and casts that the system tables list
-//!   runtime   the functions that lowered statements call
-//!   forms     the text and binary formats, including inside arrays and rows
+//!   catalog      the rows that present the type to the analyser
+//!   retype       restores the type `citext` where the analyser has chosen `text`
+//!   lower        replaces casts, comparisons and sorts with calls of `runtime`
+//!   members      the comparisons and casts that the system tables list
+//!   regoperator  the names of those comparisons
+//!   runtime      the functions that lowered statements call
+//!   forms        the text and binary formats, including inside arrays and rows
 //! ```
 //!
 //! In memory, a value is a [`Value::Text`] holding the type's output text, so rupg's output functions work unchanged.
@@ -18,6 +19,7 @@ pub(crate) mod catalog;
 pub(crate) mod forms;
 mod lower;
 pub mod members;
+pub(super) mod regoperator;
 mod retype;
 pub(super) mod runtime;
 

@@ -242,7 +242,8 @@ impl XmlMapping<'_, '_> {
                 self.start_tag(row_name, row_nesting, out);
                 for ((column, name), value) in columns.iter().zip(&names).zip(row) {
                     if !value.is_null() {
-                        let text = rupg_func::xml_value(column.oid, value, true, runtime)?;
+                        let value = crate::extensions::object_names::printable(column.oid, value, runtime);
+                        let text = rupg_func::xml_value(column.oid, &value, true, runtime)?;
                         _ = writeln!(out, "  <{name}>{text}</{name}>");
                     } else if self.shows_nulls {
                         _ = writeln!(out, "  <{name} xsi:nil=\"true\"/>");

@@ -1,0 +1,101 @@
+//! The text forms of `regclass`, `regoperator` and `regoper`, for the objects that the rupg library names wrongly:
+//! system views, and the operators of user-defined types.
+//!
+//! rupg's output functions print a [`Value::Text`] as it is, whatever its type. So before rupg formats a value, each
+//! such oid in it is replaced by its name ([`printable`]).
+
+use std::borrow::Cow;
+
+use rupg_analyze::types::element;
+use rupg_catalog::{Catalog, FIRST_NORMAL_OID};
+use rupg_common::Result;
+use rupg_func::{Session, base_type};
+use rupg_types::{Value, oid};
+
+use super::base_type::regoperator;
+use crate::relations::regclass;
+
+const ALIASES: [u32; 3] = [oid::REGCLASS, oid::REGOPERATOR, oid::REGOPER];
+const ALIAS_ARRAYS: [u32; 3] = [oid::REGCLASS_ARRAY, oid::REGOPERATOR_ARRAY, oid::REGOPER_ARRAY];
+
+/// Returns `of` if it is one of the three types, or its base type if it is a domain over one.
+pub(crate) fn alias_type(of: u32) -> Option<u32> {
+    Some(if of < FIRST_NORMAL_OID { of } else { base_type(of) }).filter(|of| ALIASES.contains(of))
+}
+
+/// Returns whether a value of the type `of` is of one of the three types, or has one as an element or a field.
+pub(crate) fn occur_in_type(of: u32, catalog: Option<&Catalog>) -> bool {
+    if of < FIRST_NORMAL_OID {
+        return ALIASES.contains(&of) || ALIAS_ARRAYS.contains(&of);
+    }
+    let Some(row) = catalog.and_then(|catalog| catalog.type_by_oid(of)) else { return false };
+    let columns = catalog.and_then(|catalog| catalog.relation(row.relation)).into_iter().flat_map(|own| &own.columns);
+    let fields = columns.filter(|column| !column.dropped).map(|column| column.ty);
+    let mut inner = fields.chain([row.element]).chain(row.domain.as_ref().map(|domain| domain.base));
+    inner.any(|of| occur_in_type(of, catalog))
+}
+
+/// Returns whether `value` is an oid of one of the three types, or has one as an element or a field.
+#[inline]
+pub(crate) fn occur_in(of: u32, value: &Value) -> bool {
+    match value {
+        Value::Oid(_) => alias_type(of).is_some(),
+        Value::Array(array) => {
+            let items = array.values.iter().flatten();
+            let mut items = items.take_while(|item| matches!(item, Value::Oid(_) | Value::Record(_) | Value::Array(_)));
+            items.any(|item| occur_in(element(base_type(of)), item))
+        }
+        Value::Record(row) => row.types.iter().zip(&row.values).any(|(of, field)| occur_in(*of, field)),
+        _ => false,
+    }
+}
+
+/// Corrects `parsed`, the rupg library's result for the input `text`, if `of` is one of the three types.
+pub(crate) fn input(of: u32, text: &str, parsed: Result<Value>, session: &dyn Session) -> Result<Value> {
+    match alias_type(of) {
+        Some(oid::REGCLASS) => regclass::input(text, parsed, session),
+        Some(of) => regoperator::input(of, text, parsed, session),
+        None => parsed,
+    }
+}
+
+/// Returns `value` with a name in place of each oid that the rupg library would show wrongly. The result is good only
+/// for formatting as the type `of`.
+#[inline]
+pub(crate) fn printable<'v>(of: u32, value: &'v Value, session: &dyn Session) -> Cow<'v, Value> {
+    if !occur_in(of, value) {
+        return Cow::Borrowed(value);
+    }
+    let mut value = value.clone();
+    substitute(of, &mut value, session);
+    Cow::Owned(value)
+}
+
+/// Applies [`printable`] to the arguments of a call. Returns `None` if they contain no value of the three types.
+pub(crate) fn printable_arguments(types: &[u32], arguments: &[Value], session: &dyn Session) -> Option<Vec<Value>> {
+    let typed = || types.iter().zip(arguments);
+    let changed = typed().map(|(of, value)| printable(*of, value, session).into_owned());
+    typed().any(|(of, value)| occur_in(*of, value)).then(|| changed.collect())
+}
+
+fn substitute(of: u32, value: &mut Value, session: &dyn Session) {
+    match value {
+        Value::Oid(object) => {
+            let name = alias_type(of).and_then(|of| match of {
+                oid::REGCLASS => regclass::output(*object, session),
+                _ => regoperator::output(of, *object, session),
+            });
+            if let Some(name) = name {
+                *value = Value::Text(name);
+            }
+        }
+        Value::Array(array) => {
+            let of = element(base_type(of));
+            array.values.iter_mut().flatten().for_each(|item| substitute(of, item, session));
+        }
+        Value::Record(row) => {
+            row.types.iter().zip(&mut row.values).for_each(|(of, field)| substitute(*of, field, session));
+        }
+        _ => {}
+    }
+}
