@@ -56,8 +56,10 @@ enum MessageError {
     Statement(SqlError),
     /// The socket failed, or the client sent something that ends the connection.
     Wire(WireError),
-    /// The client disconnected or sent Terminate.
-    Left,
+    /// The client sent Terminate.
+    Terminate,
+    /// The client closed the connection without Terminate.
+    Disconnection,
 }
 
 impl From<SqlError> for MessageError {
@@ -104,14 +106,16 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 break end;
             }
         };
-        match end {
-            MessageError::Left => {}
-            MessageError::Statement(error) => self.wire.say().report(&error),
-            MessageError::Wire(error) => {
-                if let Some(report) = fatal(&error) {
-                    self.wire.say().report(&report);
-                }
-            }
+        let report = match &end {
+            MessageError::Terminate | MessageError::Disconnection => None,
+            MessageError::Statement(error) => Some(error.clone()),
+            MessageError::Wire(error) => fatal(error),
+        };
+        if !matches!(end, MessageError::Terminate) {
+            self.session.count_abnormal_end(report.as_ref());
+        }
+        if let Some(report) = report {
+            self.wire.say().report(&report);
         }
         self.session.close().await;
     }
@@ -175,7 +179,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         loop {
             tokio::select! {
                 biased;
-                message = self.wire.message() => return message?.ok_or(MessageError::Left),
+                message = self.wire.message() => return message?.ok_or(MessageError::Disconnection),
                 _ = self.phase.wait_for(over) => return Err(MessageError::Statement(SqlError::terminated())),
                 error = cancel.terminated() => return Err(MessageError::Statement(error)),
                 () = backend.told(), if outside_transaction && !self.skipping => {}
@@ -204,6 +208,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             tracing::warn!(reason = %error.message, "a statement failed with XX000");
         }
         self.counters.errors.fetch_add(1, Ordering::Relaxed);
+        self.session.count_error(&error);
         self.notices();
         self.wire.say().report(&error);
         self.wire.flush_before_read();
@@ -253,7 +258,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             PgWireFrontendMessage::CopyData(_)
             | PgWireFrontendMessage::CopyDone(_)
             | PgWireFrontendMessage::CopyFail(_) => {}
-            PgWireFrontendMessage::Terminate(_) => return Err(MessageError::Left),
+            PgWireFrontendMessage::Terminate(_) => return Err(MessageError::Terminate),
             // The only other message type that passes validation is a password, which is not expected here.
             _ => return Err(WireError::from(BadFrame::UnknownType(b'p')).into()),
         }
@@ -320,7 +325,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
 
     async fn execute(&mut self, portal: &str, max_rows: u32) -> Result<(), MessageError> {
         // If Sync is next, the statement is the last of its implicit transaction and may commit by itself.
-        let last = self.wire.peek().await?.ok_or(MessageError::Left)? == b'S';
+        let last = self.wire.peek().await?.ok_or(MessageError::Disconnection)? == b'S';
         let (began, span) = (Instant::now(), telemetry::statement_span(&self.session));
         let done = self.run_portal(portal, max_rows, last).instrument(span.clone()).await;
         self.observe(Some(portal), (began, span), done)
@@ -416,7 +421,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 PgWireFrontendMessage::CopyData(piece) => self.session.copy_data(piece.data).await?,
                 PgWireFrontendMessage::CopyDone(_) => return Ok(self.session.copy_done().await?),
                 PgWireFrontendMessage::CopyFail(why) => return Ok(self.session.copy_fail(&why.message).await?),
-                PgWireFrontendMessage::Terminate(_) => return Err(MessageError::Left),
+                PgWireFrontendMessage::Terminate(_) => return Err(MessageError::Terminate),
                 // Ignore Flush and Sync. Clients send them before they learn that the statement was a COPY.
                 _ => {}
             }

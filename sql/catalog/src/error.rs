@@ -288,6 +288,9 @@ pub struct Report {
     pub inner: Option<(String, Option<u32>)>,
     /// The objects that the report is about.
     pub object: ErrorObject,
+    /// Whether deadlock detection has raised the error, and not a function. [`outside`] drops the flag, so that each
+    /// deadlock is counted once, however many functions its error passes through.
+    pub is_new_deadlock: bool,
 }
 
 impl From<pg::Error> for SqlError {
@@ -347,6 +350,7 @@ impl SqlError {
             place: None,
             inner: None,
             object: ErrorObject::default(),
+            is_new_deadlock: false,
         }))
     }
     /// Sets the severity.
@@ -558,9 +562,7 @@ impl From<kv::Error> for SqlError {
             // Callers that know the table add its name to the message.
             E::RowLocked { .. } => Self::new(SqlState::LOCK_NOT_AVAILABLE, "could not obtain lock on row"),
             E::LockTimeout => Self::new(SqlState::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"),
-            E::Deadlock(deadlock) => Self::new(SqlState::DEADLOCK_DETECTED, "deadlock detected")
-                .with_detail(deadlock_detail(&deadlock))
-                .with_hint("Repeat the transaction."),
+            E::Deadlock(deadlock) => deadlock_error(&deadlock),
             // Callers that know the table add the constraint's name and the duplicate key to this error.
             E::AlreadyExists { .. } => {
                 Self::new(SqlState::UNIQUE_VIOLATION, "duplicate key value violates unique constraint")
@@ -590,6 +592,12 @@ impl From<kv::Error> for SqlError {
             }
         }
     }
+}
+
+fn deadlock_error(deadlock: &kv::deadlock::Deadlock) -> SqlError {
+    let mut error = SqlError::new(SqlState::DEADLOCK_DETECTED, "deadlock detected");
+    error.0.is_new_deadlock = true;
+    error.with_detail(deadlock_detail(deadlock)).with_hint("Repeat the transaction.")
 }
 
 /// Formats the detail of a deadlock error: the wait-for edges, then each transaction's statement.

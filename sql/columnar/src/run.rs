@@ -87,6 +87,22 @@ impl PlanRun {
     }
 }
 
+impl Drop for PlanRun {
+    fn drop(&mut self) {
+        count_spill_files(&*self.physical, self.spool.reservation.space());
+    }
+}
+
+/// Adds the temporary files that DataFusion's operators have written to the statistics of the query's database.
+fn count_spill_files(plan: &dyn ExecutionPlan, space: &SpillSpace) {
+    if let Some(metrics) = plan.metrics()
+        && let Some(files @ 1..) = metrics.spill_count()
+    {
+        space.count_files(files as u64, metrics.spilled_bytes().unwrap_or(0) as u64);
+    }
+    plan.children().into_iter().for_each(|input| count_spill_files(&**input, space));
+}
+
 impl ColumnarRun for PlanRun {
     fn column_types(&self) -> &[ColumnType] {
         &self.column_types

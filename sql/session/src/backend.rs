@@ -28,7 +28,10 @@ use proto::{
     Timestamp,
     wire::{Progress, SessionState, SessionStatus, SignalRequest},
 };
-use table::write::Isolation;
+use table::{
+    counters::{Counter, Counters},
+    write::Isolation,
+};
 use tokio::sync::Notify;
 
 use crate::{
@@ -114,6 +117,16 @@ struct Activity {
     progress: Option<Progress>,
     /// How long a lock wait must last to be logged (`deadlock_timeout`); `None` if `log_lock_waits` is off.
     log_lock_waits_after: Option<Duration>,
+    times: UncountedTimes,
+}
+
+/// The times of a session, in microseconds, that are not yet part of its database's counters.
+#[derive(Debug, Default)]
+struct UncountedTimes {
+    /// When the times were last counted, in microseconds since 1970.
+    since_us: u64,
+    active_us: u64,
+    idle_in_transaction_us: u64,
 }
 
 #[derive(Debug)]
@@ -180,7 +193,11 @@ impl Backends {
             inbox: Default::default(),
             secret: OnceLock::new(),
             notices: Mutex::default(),
-            activity: Mutex::new(Activity { state_changed_us: now_us, ..Activity::default() }),
+            activity: Mutex::new(Activity {
+                state_changed_us: now_us,
+                times: UncountedTimes { since_us: now_us, ..UncountedTimes::default() },
+                ..Activity::default()
+            }),
         });
         all.insert(pid, Arc::clone(&backend));
         backend
@@ -189,6 +206,11 @@ impl Backends {
     /// Unregisters a session that has ended.
     pub(crate) fn leave(&self, pid: u32) {
         self.all.lock().remove(&pid);
+    }
+
+    /// Adds the times that all sessions have spent until `now_us` to `counters`.
+    pub(crate) fn count_times(&self, counters: &Counters, now_us: u64) {
+        self.all.lock().values().for_each(|backend| backend.count_times(counters, now_us));
     }
 
     pub(crate) fn list(&self) -> Vec<SessionStatus> {
@@ -325,7 +347,15 @@ impl Backend {
 
     /// Starts progress reporting for a COPY or an index build. A table or index id of 0 means none.
     pub(crate) fn begins_progress(&self, command: &str, table: u32, index: u32) {
-        self.activity.lock().progress = Some(Progress { command: command.to_owned(), table, index, rows: 0, bytes: 0 });
+        let progress = Progress { command: command.to_owned(), table, index, ..Progress::default() };
+        self.activity.lock().progress = Some(progress);
+    }
+
+    /// Sets the numbers of rows that the running COPY FROM has accepted, and that its WHERE clause has rejected.
+    pub(crate) fn set_copied_rows(&self, rows: u64, excluded_rows: u64) {
+        if let Some(progress) = &mut self.activity.lock().progress {
+            (progress.rows, progress.excluded_rows) = (rows, excluded_rows);
+        }
     }
 
     /// Adds rows and bytes to the progress of the running COPY or index build.
@@ -349,6 +379,18 @@ impl Backend {
     /// Records that the session is idle and waits for the client.
     pub(crate) fn rests(&self, state: SessionState, now_us: u64) {
         self.activity.lock().go_to(state, now_us);
+    }
+
+    /// Adds the times that the session has spent until `now_us` to the counters of its database.
+    pub(crate) fn count_times(&self, counters: &Counters, now_us: u64) {
+        let mut activity = self.activity.lock();
+        activity.add_state_time(now_us);
+        let since_us = now_us.max(activity.times.since_us);
+        let times = std::mem::replace(&mut activity.times, UncountedTimes { since_us, ..UncountedTimes::default() });
+        let database = catalog::oids::database(self.database.id);
+        counters.add(Counter::SessionMicros, database, since_us - times.since_us);
+        counters.add(Counter::ActiveMicros, database, times.active_us);
+        counters.add(Counter::IdleInTransactionMicros, database, times.idle_in_transaction_us);
     }
 
     /// Records the start of a transaction.
@@ -459,7 +501,20 @@ impl Backend {
 }
 
 impl Activity {
+    /// Adds the uncounted time of the present state to `times`. The state must then change, or `times` be counted.
+    fn add_state_time(&mut self, now_us: u64) {
+        let time_us = now_us.saturating_sub(self.state_changed_us.max(self.times.since_us));
+        match self.state {
+            SessionState::Idle => {}
+            SessionState::Active => self.times.active_us += time_us,
+            SessionState::IdleInTransaction | SessionState::IdleInFailedTransaction => {
+                self.times.idle_in_transaction_us += time_us;
+            }
+        }
+    }
+
     fn go_to(&mut self, state: SessionState, now_us: u64) {
+        self.add_state_time(now_us);
         self.state = state;
         self.progress = None;
         self.state_changed_us = now_us;

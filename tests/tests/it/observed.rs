@@ -50,6 +50,36 @@ async fn statistics_add_up_over_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn counters_follow_the_events_of_other_nodes() {
+    let cluster = Cluster::start_ready(3).await;
+    let [a, b, viewer] = sessions(&cluster).await;
+    let table = "SELECT n_live_tup, n_mod_since_analyze FROM pg_stat_user_tables";
+    rows(&a, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2), (3)").await;
+    rows(&b, "TRUNCATE t").await;
+    rows(&a, "INSERT INTO t VALUES (1), (2)").await;
+    assert_eq!(rows(&viewer, table).await, "2|5");
+    rows(&b, "ANALYZE t").await;
+    assert_eq!(rows(&viewer, table).await, "2|0");
+
+    // A deadlock counts once although a function catches it, and an error that only claims to be one does not count.
+    rows(&a, "BEGIN; SELECT * FROM t WHERE id = 1 FOR UPDATE").await;
+    rows(&b, "BEGIN; SELECT * FROM t WHERE id = 2 FOR UPDATE").await;
+    let lock = "DO 'BEGIN PERFORM * FROM t FOR UPDATE; EXCEPTION WHEN deadlock_detected THEN RAISE; END'; ROLLBACK";
+    let (first, second) = tokio::join!(a.batch_execute(lock), b.batch_execute(lock));
+    assert_ne!(first.is_ok(), second.is_ok());
+    assert!(refusal(&viewer, "DO 'BEGIN RAISE deadlock_detected; END'").await.contains("40P01"));
+    let database = "SELECT deadlocks, sessions_killed, session_time > active_time, idle_in_transaction_time > 0 \
+        FROM pg_stat_database WHERE datname = current_database()";
+    rows(&viewer, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE state LIKE '%aborted%'").await;
+    wait::until("the session has ended", LIMIT, || async {
+        let shown = rows(&viewer, database).await;
+        ensure!(shown == "1|1|t|t", "{shown}");
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_exported_snapshot_is_imported_on_another_node() {
     let cluster = Cluster::start_ready(3).await;
     let [exporter, writer, importer] = sessions(&cluster).await;

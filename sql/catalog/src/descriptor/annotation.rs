@@ -36,6 +36,14 @@ pub enum AnnotationKind {
     /// Records the last table rewrite that converted a column's values to a new type. The value is the storage id (key
     /// prefix) that this rewrite gave the table.
     Conversion = 11,
+    /// The storage id that the last TRUNCATE or REFRESH gave the table; see [`TableDescriptor::contents_id`].
+    Truncation = 110,
+    /// Marks a table that has lost a partition or a child. Its `relhassubclass` stays true until ANALYZE removes the
+    /// annotation, which has no value.
+    FormerChild = 111,
+    /// Marks an index of a partitioned table that has lost the index of a partition. Its `relhassubclass` stays true.
+    /// The annotation has no value.
+    FormerIndexChild = 112,
     /// The version of the collator that computed the sort keys in an index.
     CollatorVersion = 40,
     /// A replica placement parameter of the table. The annotation's `part` is the parameter's position in
@@ -165,6 +173,17 @@ impl TableDescriptor {
         self.storage_id = storage_id;
         self.annotate(AnnotationKind::Origin, WHOLE, None);
         self.family.remove_annotations(AnnotationKind::CollatorVersion, |_| true);
+    }
+
+    /// Empties the table by giving it a new, unused storage id.
+    pub fn truncate(&mut self, storage_id: u32) {
+        self.reset_storage(storage_id);
+        self.annotate(AnnotationKind::Truncation, WHOLE, Some(storage_id.to_string()));
+    }
+
+    /// Returns an id that changes whenever the table is [truncated](Self::truncate), but not when its rows are moved.
+    pub fn contents_id(&self) -> u32 {
+        self.annotation(AnnotationKind::Truncation, WHOLE).and_then(|id| id.parse().ok()).unwrap_or(self.id)
     }
 
     /// Sets or removes an annotation.

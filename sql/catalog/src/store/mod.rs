@@ -255,7 +255,9 @@ pub async fn write(
     others.extend(garbage::note_keys(&changes));
     let is_statistics = |id: &&u32| known.object(**id).is_some_and(|object| object.kind == pg::ObjectKind::Statistics);
     let statistics = changes.dropped_objects.iter().filter(is_statistics);
-    let statistics = Vec::from_iter(statistics.map(|id| statistics_key(OBJECT_STATISTICS, *id)));
+    let mut statistics = Vec::from_iter(statistics.map(|id| statistics_key(OBJECT_STATISTICS, *id)));
+    let partitioned = changes.dropped.iter().filter(|table| table.family.partitioned_by.is_some());
+    statistics.extend(partitioned.map(|table| statistics_key(PARTITIONED_ROWS, table.id)));
     others.extend(statistics.iter().cloned());
     others.extend(changes.ended_values.iter().map(|id| id_key(SEQUENCE_VALUES, *id)));
     let mut stored = locked(txn, [version_key()].into_iter().chain(records).chain(others).collect()).await?.into_iter();
@@ -452,6 +454,8 @@ pub fn rows_of(storage_id: u32) -> KeyRange {
 
 /// The index id, within the table [`STATISTICS`], under which tables' summary statistics are stored.
 pub const SUMMARIES: u32 = 0;
+/// The index id under which the row counts of partitioned tables are stored in [`STATISTICS`], by the tables' ids.
+pub const PARTITIONED_ROWS: u32 = 8;
 /// The index id under which the sampled rows of user tables are stored in the internal table [`STATISTICS`].
 pub const SAMPLES: u32 = 1;
 /// The index id under which the data of statistics objects is stored in [`STATISTICS`], by the objects' ids.

@@ -98,6 +98,11 @@ impl Relation<'_> {
     }
 }
 
+/// Returns `relhassubclass` of a table. As in PostgreSQL, it outlasts the last child until the next ANALYZE.
+fn has_subclass(family: &TableRelationships) -> bool {
+    !family.children.is_empty() || family.has_annotation(AnnotationKind::FormerChild)
+}
+
 fn push_relation(rows: &mut SystemTable, relation: &Relation<'_>) {
     let partition = relation.family.and_then(|family| family.partition.as_ref());
     let has_type = matches!(relation.kind, "r" | "p" | "v" | "m");
@@ -123,7 +128,7 @@ fn push_relation(rows: &mut SystemTable, relation: &Relation<'_>) {
         ("relchecks", int2(relation.checks as i16)),
         ("relhasrules", truth(relation.has_rules)),
         ("relhastriggers", truth(relation.has_triggers)),
-        ("relhassubclass", truth(relation.family.is_some_and(|family| !family.children.is_empty()))),
+        ("relhassubclass", truth(relation.family.is_some_and(has_subclass))),
         ("relrowsecurity", truth(relation.row_security)),
         ("relforcerowsecurity", truth(false)),
         ("relispopulated", truth(relation.family.is_none_or(|family| family.materialized != Some(false)))),
@@ -231,7 +236,10 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
         let relation = Relation { oid, name, namespace, kind, method, columns, family, ..Relation::default() };
         push_relation(rows, &Relation { persistence, options, ..relation });
         rows.amend(&[("relispartition", truth(members.iter().any(|member| member.own.oid == oid)))]);
-        let has_members = |id: u32| crate::dependency::index_tree(snapshot, table, id).len() > 1;
+        let has_members = |id: u32| {
+            table.annotation(AnnotationKind::FormerIndexChild, id).is_some()
+                || crate::dependency::index_tree(snapshot, table, id).len() > 1
+        };
         rows.amend(&[("relhassubclass", truth(partitioned && table.index_id(name).is_some_and(has_members)))]);
     }
 }

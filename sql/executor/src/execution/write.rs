@@ -21,6 +21,8 @@ use crate::{backend::Backend, trigger::TriggerQueue};
 pub struct WriteState {
     /// The number of rows that the top-level statement has written, excluding its WITH queries.
     pub row_count: u64,
+    /// The number of rows that it has read from its input. Triggers and ON CONFLICT may have left some unwritten.
+    pub input_rows: u64,
     /// Allows optimistic execution: a statement that is safe to repeat takes no row locks, and lets the commit detect
     /// conflicts and duplicates. The caller may set this only if it commits right after the statement. After a
     /// serialization failure (40001) it must rerun the statement without this flag.

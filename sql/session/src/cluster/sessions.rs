@@ -145,6 +145,7 @@ pub(super) fn progress(rows: &mut SystemTable, catalog: &CatalogSnapshot, sessio
     if sees(catalog, session) {
         let phase = if progress.rows == 0 { "initializing" } else { "building index" };
         row.extend([("relid", oid(progress.table)), ("command", text(&progress.command))]);
+        row.extend((view == View::CopyProgress).then(|| ("tuples_excluded", number(progress.excluded_rows))));
         row.extend(match view {
             View::RewriteProgress => [
                 ("phase", text("writing new heap")),

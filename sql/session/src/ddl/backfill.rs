@@ -52,7 +52,7 @@ pub async fn load(
     let mut loader = Loader::new(
         gateway.client().clone(),
         Arc::new(Target::new(Arc::clone(table))),
-        gateway.config().spill.clone(),
+        gateway.spill_space(&transaction.backend),
         unique,
         CHUNK_BYTES,
     );

@@ -66,7 +66,7 @@ pub async fn run(
             let mut new = foreign_key::next(&table);
             new.family.materialized = None;
             if *anew {
-                new.reset_storage(gateway.new_ids(1).await?);
+                new.truncate(gateway.new_ids(1).await?);
                 pending.replace_storage(table.storage_id, Arc::new(new));
             } else {
                 pending.put(Arc::new(new));

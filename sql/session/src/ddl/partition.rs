@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor, analyzer_catalog,
+    annotation::{AnnotationKind, WHOLE},
+    dependency::index_links,
     descriptor::CheckDescriptor,
     error::{Severity, SqlError, SqlResult, SqlState},
     name::RelationName,
@@ -448,17 +450,22 @@ async fn check_rows(place: DdlScope<'_>, pending: &PendingDdl, id: u32, attached
 pub fn leave(pending: &mut PendingDdl, table: u32, from: Option<u32>) -> SqlResult<()> {
     let Some(family) = pending.catalog.by_id(table).map(|table| table.family.clone()) else { return Ok(()) };
     let left: Vec<u32> = family.parents.into_iter().filter(|parent| from.is_none_or(|from| from == *parent)).collect();
-    for parent in &left {
-        change_family(pending, *parent, |family| {
-            family.children.retain(|child| *child != table);
-            family.detach_pending.take_if(|child| *child == table);
-        });
+    let links = pending.catalog.by_id(table).map(|own| index_links(&pending.catalog, own)).unwrap_or_default();
+    for id in &left {
+        let Some(mut parent) = pending.catalog.by_id(*id).map(|parent| foreign_key::next(parent)) else { continue };
+        parent.family.children.retain(|child| *child != table);
+        parent.family.detach_pending.take_if(|child| *child == table);
+        parent.annotate(AnnotationKind::FormerChild, WHOLE, Some(String::new()));
+        for link in &links {
+            parent.annotate(AnnotationKind::FormerIndexChild, link.above, Some(String::new()));
+        }
+        pending.put(Arc::new(parent));
     }
     if !left.is_empty() {
         change_family(pending, table, |family| {
             family.parents.retain(|parent| !left.contains(parent));
             family.partition = None;
-            family.remove_annotations(catalog::annotation::AnnotationKind::IndexLinks, |_| true);
+            family.remove_annotations(AnnotationKind::IndexLinks, |_| true);
         });
     }
     // If the detached table is itself partitioned, its partitions' constraints still include its old bound. Recompute

@@ -146,6 +146,11 @@ pub(super) fn extend<'a>(
             return Ok(());
         }
         partition::check_keys(pending, before.id)?;
+        // A new primary key has the id of a dropped one, but must not take over its `relhassubclass`.
+        if added.contains(&PRIMARY_INDEX) {
+            let table = current(pending, before.id)?;
+            change(pending, &table, |new| new.annotate(AnnotationKind::FormerIndexChild, PRIMARY_INDEX, None));
+        }
         let is_recorded = is_recorded(place).await?;
         let mut incomplete = Vec::new();
         for id in before.family.children.clone() {

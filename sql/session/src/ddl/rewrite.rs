@@ -202,7 +202,8 @@ impl<'a> Copier<'a> {
     pub(super) async fn copy(&mut self, reader: &Txn) -> SqlResult<()> {
         let client = self.gateway.client();
         let xmin = Xmin::of_writer(reader);
-        let mut writer = BulkWriter::new(client.clone(), self.target.clone(), xmin, &self.gateway.config().spill);
+        let mut writer =
+            BulkWriter::new(client.clone(), self.target.clone(), xmin, &self.gateway.spill_space(self.backend));
         let mut scan = reader.scan(ScanOptions { range: self.old.rows(), ..Default::default() });
         while let Some(page) = scan.next_page().await? {
             if !page.rows.is_empty() {

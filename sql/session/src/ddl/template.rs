@@ -116,7 +116,13 @@ impl Renumbering {
             }
         }
         table.family.remove_annotations(AnnotationKind::CollatorVersion, |_| true);
-        for topic in [AnnotationKind::IncompleteIndex, AnnotationKind::InheritedIndex, AnnotationKind::RuleState] {
+        table.annotate(AnnotationKind::Truncation, WHOLE, None);
+        for topic in [
+            AnnotationKind::FormerIndexChild,
+            AnnotationKind::IncompleteIndex,
+            AnnotationKind::InheritedIndex,
+            AnnotationKind::RuleState,
+        ] {
             table.family.renumber_annotations(topic, |part| self.id(part));
         }
         if let Some(mut links) = old.stored_index_links() {

@@ -45,7 +45,7 @@ pub async fn truncate(
 
     for table in tables {
         let mut new = foreign_key::next(&table);
-        new.reset_storage(gateway.new_ids(1).await?);
+        new.truncate(gateway.new_ids(1).await?);
         // An invalid index is complete for an empty table. As in PostgreSQL, a unique one still needs REINDEX.
         let plain = table.indexes.iter().map(|index| (index.id, index.public || index.unique));
         let computed = table.expression_indexes.iter().map(|index| (index.id, index.public || index.unique));

@@ -32,7 +32,11 @@ use proto::{
     },
 };
 use table::write::RowIds;
-use table::{counters::Counters, statistics::Statistics};
+use table::{
+    counters::{Counter, Counters},
+    spill::SpillSpace,
+    statistics::Statistics,
+};
 
 use self::{garbage::GarbageQueue, seen_catalogs::SeenCatalogs};
 use crate::{
@@ -242,6 +246,7 @@ impl Gateway {
     }
 
     pub(crate) fn leave(&self, backend: &Backend) {
+        backend.count_times(self.counters(), self.now_us());
         self.backends.leave(backend.pid);
         self.channels.unlisten(backend.pid, None);
     }
@@ -314,6 +319,10 @@ impl Gateway {
     }
     pub(crate) fn counters(&self) -> &Arc<Counters> {
         &self.counters.0
+    }
+    /// Returns the node's working memory, with its temporary files counted for the database of `backend`.
+    pub(crate) fn spill_space(&self, backend: &Backend) -> SpillSpace {
+        self.config.spill.counted_in(Arc::clone(self.counters()), catalog::oids::database(backend.database.id))
     }
     pub(crate) fn statements(&self) -> &Statements {
         &self.counters.1
@@ -431,7 +440,12 @@ impl kv::GatewayService for Gateway {
             Some(Body::Signal(signal)) => {
                 GatewayResponse { signalled: self.backends.signal(&signal), ..GatewayResponse::default() }
             }
+            Some(Body::Counters(request)) if request.analysed_oid != 0 => {
+                self.counters().clear(Counter::ModifiedRows, request.analysed_oid);
+                GatewayResponse::default()
+            }
             Some(Body::Counters(request)) if request.reset || request.reset_oid != 0 => {
+                self.backends.count_times(self.counters(), self.now_us());
                 let only = Some(request.reset_oid).filter(|oid| *oid != 0);
                 self.catalog
                     .get()
@@ -440,6 +454,7 @@ impl kv::GatewayService for Gateway {
                 GatewayResponse::default()
             }
             Some(Body::Counters(_)) => {
+                self.backends.count_times(self.counters(), self.now_us());
                 GatewayResponse { counters: self.counters().list(), ..GatewayResponse::default() }
             }
             Some(Body::Statements(request)) => {

@@ -654,7 +654,7 @@ impl Session {
     }
 
     /// Makes a statement's schema changes the transaction's pending changes.
-    fn keep_changes(&mut self, mut pending: PendingDdl) -> SqlResult<()> {
+    pub(super) fn keep_changes(&mut self, mut pending: PendingDdl) -> SqlResult<()> {
         self.schema_changes += 1;
         catalog::user_types::learn(&pending.catalog);
         let open = self.open(false)?;

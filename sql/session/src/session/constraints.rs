@@ -20,7 +20,7 @@ impl Session {
         let locking = self.locking(sql)?;
         let catalog = self.snapshot();
         let replica = self.settings.actor().replica;
-        let (spill, plant) = (self.gateway.config().spill.clone(), self.gateway.plant());
+        let (spill, plant) = (self.transaction.cumulative.spill.clone(), self.gateway.plant());
         Ok(ConstraintState {
             catalog,
             locking,

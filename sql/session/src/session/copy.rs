@@ -314,7 +314,7 @@ impl Session {
             Ok((*at, Sequence::clone(sequence), stored.clone()))
         };
         let drawn = input.drawn().iter().map(sequence).collect::<SqlResult<Vec<_>>>()?;
-        let space = &self.gateway.config().spill;
+        let space = &self.transaction.cumulative.spill;
         let checks =
             if matches!(sink, Sink::Bulk(_)) { EventQueue::for_bulk_load(space) } else { EventQueue::new(space) };
         self.copy_in = Some(Box::new(CopyIn {
@@ -390,12 +390,18 @@ impl Session {
         let mut read = 0;
         while let Some(row) = copy.input.next_row()? {
             read += 1;
+            if let Sink::Insert(insert) = &mut copy.sink {
+                insert.count(&row, &copy.settings);
+            }
             copy.rows.push(row);
             if copy.rows.len() >= copy.rows_at_once() {
                 self.store_copied(copy).await?;
             }
         }
-        self.backend.progresses(read, 0);
+        match &copy.sink {
+            Sink::Insert(insert) => self.backend.set_copied_rows(insert.accepted_rows, insert.excluded_rows),
+            _ => self.backend.progresses(read, 0),
+        }
         match copy.unstored > BYTES_AT_ONCE {
             true => self.store_copied(copy).await,
             false => Ok(()),

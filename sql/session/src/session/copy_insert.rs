@@ -7,7 +7,7 @@ use catalog::{
     CatalogSnapshot, Table, analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
     name::quoted,
-    types::{Datum, values},
+    types::{Datum, FormatSettings, values},
 };
 use executor::plan_cache::CachedQuery;
 use parking_lot::Mutex;
@@ -15,7 +15,7 @@ use pg::{
     CallScope, Statement,
     tree::{Expr, ExprKind},
 };
-use table::spill::RowStore;
+use table::{expression::Expression, spill::RowStore};
 
 use super::{Session, query::QueryOptions};
 use crate::{copy::columns_of, statement::CopyStatement};
@@ -33,14 +33,33 @@ pub(super) struct CopyInsert {
     /// The number of characters before the condition in the statement.
     condition_at: usize,
     rows: RowStore,
+    /// The condition, if [`preview`] can compile it.
+    preview: Option<Expression>,
+    /// The number of received rows that are known to pass the condition.
+    pub accepted_rows: u64,
+    /// The number of received rows that are known to fail the condition.
+    pub excluded_rows: u64,
+}
+
+/// Compiles COPY's condition for testing rows as they arrive, so that `pg_stat_progress_copy` need not wait for the
+/// INSERT. Returns `None` if the condition needs a default, or if evaluating it twice could have an effect.
+fn preview(condition: &str, table: &Table, copied: &[usize]) -> Option<Expression> {
+    let compiled = Expression::check(condition, table).ok()?;
+    let is_repeatable = !compiled.is_volatile() && !compiled.calls_users();
+    let needs_default = compiled.columns().any(|at| !copied.contains(&at));
+    (is_repeatable && !needs_default).then_some(compiled)
 }
 
 impl CopyInsert {
     /// Prepares the INSERT, so that errors in the WHERE clause are reported before any row is read.
     pub fn new(session: &Session, table: &Table, copy: &CopyStatement) -> SqlResult<Self> {
-        let (columns, rows) = (columns_of(table, &copy.what.columns)?, RowStore::new(&session.gateway.config().spill));
+        let (columns, rows) =
+            (columns_of(table, &copy.what.columns)?, RowStore::new(&session.transaction.cumulative.spill));
         let (condition, condition_at) = (copy.what.condition.clone(), copy.what.condition_at);
-        let insert = CopyInsert { table: Arc::clone(table), columns, condition, condition_at, rows };
+        let preview = condition.as_deref().and_then(|condition| preview(condition, table, &columns));
+        let (table, accepted_rows, excluded_rows) = (Arc::clone(table), 0, 0);
+        let insert =
+            CopyInsert { table, columns, condition, condition_at, rows, preview, accepted_rows, excluded_rows };
         insert.analyze(session)?;
         insert.check_condition().map(|()| insert)
     }
@@ -53,6 +72,24 @@ impl CopyInsert {
         let Some(column) = generated.find(|column| reads_row || read.contains(&column.name)) else { return Ok(()) };
         Err(SqlError::new(SqlState("42P10"), "generated columns are not supported in COPY FROM WHERE conditions")
             .with_detail(format!("Column \"{}\" is a generated column.", column.name)))
+    }
+
+    /// Counts an input row as accepted or excluded, unless only the INSERT can tell which it is.
+    pub fn count(&mut self, row: &[Datum], settings: &FormatSettings) {
+        let Some(preview) = &self.preview else {
+            self.accepted_rows += u64::from(self.condition.is_none());
+            return;
+        };
+        let mut whole = vec![Datum::Null; self.table.columns.len()];
+        for (at, datum) in self.columns.iter().zip(row) {
+            whole[*at] = datum.clone();
+        }
+        match preview.eval(&whole, settings) {
+            Ok(Datum::Bool(true)) => self.accepted_rows += 1,
+            Ok(_) => self.excluded_rows += 1,
+            // The INSERT reports the error.
+            Err(_) => {}
+        }
     }
 
     /// Buffers one input row for the INSERT. Fails with 53100 if the buffer spills to a full disk.
@@ -68,10 +105,17 @@ impl CopyInsert {
         while !session.lock_query(&query)? {
             query = self.analyze(session)?;
         }
+        let received_rows = self.rows.len() as u64;
         let options =
             QueryOptions { scope: CallScope::of_copy(Arc::new(Mutex::new(self.rows))), ..QueryOptions::default() };
-        let count = session.run_query(&query, Vec::new(), options, |_, _| Ok(true)).map_err(SqlError::without_position);
-        session.return_sequence_values().and(count)
+        let count = session.start_query(&query, Vec::new(), options).and_then(|mut running| {
+            session.fetch_rows(&mut running, |_, _| Ok(true))?;
+            // AFTER triggers see the final progress.
+            let writes = &running.executor.state.writes;
+            session.backend.set_copied_rows(writes.row_count, received_rows.saturating_sub(writes.input_rows));
+            session.finish_query(&mut running)
+        });
+        session.return_sequence_values().and(count.map_err(SqlError::without_position))
     }
 
     /// Returns the SQL of a one-row subquery with these columns.

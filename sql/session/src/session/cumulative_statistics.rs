@@ -13,6 +13,7 @@ use catalog::{
 use proto::wire::{CountersRequest, StatementsRequest, gateway_request::Body};
 use table::{
     counters::{Counter, SessionCounters, Totals},
+    spill::SpillSpace,
     statistics::{self, Summary},
 };
 
@@ -37,6 +38,8 @@ struct StatisticsSnapshot {
 /// A session's own counts, and what it has read of the cluster's.
 pub(super) struct CumulativeStatistics {
     pub counters: Arc<SessionCounters>,
+    /// The node's working memory, with its temporary files counted for the session's database.
+    pub spill: SpillSpace,
     /// For each running call of a tracked function: its start, and the time spent in the tracked calls within it.
     calls: Vec<(kv::Instant, Duration)>,
     /// The snapshot of the running statement. Under `stats_fetch_consistency = snapshot` it lasts for the transaction.
@@ -48,9 +51,9 @@ pub(super) struct CumulativeStatistics {
 }
 
 impl CumulativeStatistics {
-    pub fn new(counters: SessionCounters) -> Self {
+    pub fn new(counters: SessionCounters, spill: SpillSpace) -> Self {
         let (calls, snapshot, values, consistency) = Default::default();
-        CumulativeStatistics { counters: Arc::new(counters), calls, snapshot, values, consistency }
+        CumulativeStatistics { counters: Arc::new(counters), spill, calls, snapshot, values, consistency }
     }
 
     pub fn begin_statement(&mut self) {
@@ -73,11 +76,12 @@ impl CumulativeStatistics {
 }
 
 /// Maps the name of each `pg_stat_get_<name>` function to the counter that it returns.
-const COUNTERS: [(&str, Counter); 15] = [
+const COUNTERS: [(&str, Counter); 25] = [
     ("numscans", Counter::Scans),
     ("tuples_inserted", Counter::Inserted),
     ("tuples_updated", Counter::Updated),
     ("tuples_deleted", Counter::Deleted),
+    ("mod_since_analyze", Counter::ModifiedRows),
     ("analyze_count", Counter::Analyses),
     ("autoanalyze_count", Counter::AutomaticAnalyses),
     ("function_calls", Counter::Calls),
@@ -86,6 +90,15 @@ const COUNTERS: [(&str, Counter); 15] = [
     ("db_xact_commit", Counter::Commits),
     ("db_xact_rollback", Counter::Rollbacks),
     ("db_sessions", Counter::Sessions),
+    ("db_sessions_abandoned", Counter::AbandonedSessions),
+    ("db_sessions_fatal", Counter::FatalSessions),
+    ("db_sessions_killed", Counter::KilledSessions),
+    ("db_session_time", Counter::SessionMicros),
+    ("db_active_time", Counter::ActiveMicros),
+    ("db_idle_in_transaction_time", Counter::IdleInTransactionMicros),
+    ("db_deadlocks", Counter::Deadlocks),
+    ("db_temp_files", Counter::TemporaryFiles),
+    ("db_temp_bytes", Counter::TemporaryBytes),
     ("db_tuples_inserted", Counter::Inserted),
     ("db_tuples_updated", Counter::Updated),
     ("db_tuples_deleted", Counter::Deleted),
@@ -113,6 +126,9 @@ fn shown(counter: Counter, count: Option<u64>) -> Datum {
     match (counter, count) {
         (Counter::Calls | Counter::CallMicros | Counter::OwnCallMicros, None) => Datum::Null,
         (Counter::CallMicros | Counter::OwnCallMicros, Some(micros)) => Datum::Float8(micros as f64 / 1000.0),
+        (Counter::SessionMicros | Counter::ActiveMicros | Counter::IdleInTransactionMicros, micros) => {
+            Datum::Float8(micros.unwrap_or(0) as f64 / 1000.0)
+        }
         (_, count) => Datum::Int8(count.unwrap_or(0).cast_signed().max(0)),
     }
 }
@@ -197,12 +213,14 @@ impl Session {
         };
         match what {
             "live_tuples" => {
-                let counted = known.totals.get(Counter::NetRows, oid).filter(|_| table.is_some());
-                shown(Counter::NetRows, summary.map(|own| own.rows).or(counted))
+                let counted = table.and_then(|table| known.totals.get(Counter::LiveRows, table.contents_id()));
+                shown(Counter::LiveRows, summary.map(|own| own.rows).or(counted))
             }
             "last_analyze_time" => analysed(false),
             "last_autoanalyze_time" => analysed(true),
             "db_stat_reset_time" => time(known.totals.get(Counter::ResetTime, oid)),
+            // Conflicts with recovery occur only on a standby server.
+            "db_conflict_all" => Datum::Int8(0),
             "db_numbackends" => Datum::Int4(known.sessions.get(&oid).copied().unwrap_or(0)),
             _ => Datum::Null,
         }
@@ -236,20 +254,37 @@ impl Session {
         if !self.snapshot().is_superuser() {
             return Err(denied(format!("permission denied for function {name}")));
         }
-        let database_id = self.backend.database.id;
+        let own = CountersRequest { database_id: self.backend.database.id, ..CountersRequest::default() };
         let request = match Vec::from_iter(arguments.iter().filter_map(Datum::as_i64))[..] {
             [role, database, query_id] => {
                 let (role_oid, database_oid) = (role as u32, database as u32);
                 Body::Statements(StatementsRequest { role_oid, database_oid, query_id, reset: true })
             }
-            [oid] => Body::Counters(CountersRequest { database_id, reset: false, reset_oid: oid as u32 }),
+            [oid] => Body::Counters(CountersRequest { reset_oid: oid as u32, ..own }),
             _ if let [Datum::Text(target)] = arguments => {
-                Body::Counters(CountersRequest { database_id, reset: false, reset_oid: shared_view(target.as_str())? })
+                Body::Counters(CountersRequest { reset_oid: shared_view(target.as_str())?, ..own })
             }
-            _ => Body::Counters(CountersRequest { database_id, reset: true, reset_oid: 0 }),
+            _ => Body::Counters(CountersRequest { reset: true, ..own }),
         };
         let client = self.gateway.client().clone();
         Ok(client.ask_gateways(request).await.map(drop)?)
+    }
+
+    /// Counts a deadlock in `pg_stat_database`, if `error` reports one. Call it once for each error that leaves the
+    /// session, for the client or for a function.
+    pub fn count_error(&self, error: &SqlError) {
+        if error.is_new_deadlock {
+            self.transaction.cumulative.counters.count_event(Counter::Deadlocks);
+        }
+    }
+
+    /// Counts a session that ends without its client's request: by the fatal `error`, or else by a lost connection.
+    pub fn count_abnormal_end(&self, error: Option<&SqlError>) {
+        self.transaction.cumulative.counters.count_event(match error {
+            None => Counter::AbandonedSessions,
+            Some(error) if error.sqlstate == SqlState::ADMIN_SHUTDOWN => Counter::KilledSessions,
+            Some(_) => Counter::FatalSessions,
+        });
     }
 
     /// Starts to time the call of a user's function if `track_functions` says so, and returns whether it does.

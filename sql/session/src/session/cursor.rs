@@ -105,7 +105,7 @@ impl Session {
         cached_plan.set(Some(Arc::clone(&plan)));
         let named = Some(self.named_now(query.text(), true));
         let prepared = Arc::new(PreparedStatement { named, ..PreparedStatement::new(query.text().to_string(), plan) });
-        let mut source = QueryRows::of_cursor(query, running, scroll, &self.gateway.config().spill);
+        let mut source = QueryRows::of_cursor(query, running, scroll, &self.transaction.cumulative.spill);
         if source.query.writes {
             self.materialize(&mut source)?;
         }

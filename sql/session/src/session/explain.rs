@@ -208,7 +208,7 @@ impl Session {
         } else {
             let plan = plan.map_or_else(|| self.plan_query(query, parameters), |known| Ok(Arc::clone(&known.plan)))?;
             let (reader, _) = self.guard().block_on(self.reader())??;
-            Executor::new(plan, parameters.to_vec(), reader, self.gateway.config().spill.clone(), Demand::All)
+            Executor::new(plan, parameters.to_vec(), reader, self.transaction.cumulative.spill.clone(), Demand::All)
         };
         let (time, gateway, plan) = (self.time_since(began), Arc::clone(&self.gateway), Arc::clone(executor.plan()));
         executor.state.instrumentation.resize_with(plan.node_count, Default::default);

@@ -50,7 +50,10 @@ impl SessionHost<'_> {
         let result = work(&mut self.session.borrow_mut());
         self.calls.catalog.take();
         self.calls.has_requested.set(true);
-        result.map_err(|error| outside(self.function_catalog().redacted(error)))
+        result.map_err(|error| {
+            self.session.borrow().count_error(&error);
+            outside(self.function_catalog().redacted(error))
+        })
     }
 
     fn usable_sequence(&self, schema: &str, name: &str, used: SequenceUse<'_>) -> pg::Result<Sequence> {
@@ -137,7 +140,8 @@ impl pg::Host for SessionHost<'_> {
         // end of a query gives unused values back.
         let draws = if self.scope.query.is_some() { session.transaction.nextval_calls } else { 0 };
         session.transaction.nextval_calls += 1;
-        self.guard.block_on(session.backend.sequences.next_of_many(&sequence, draws)).flatten().map_err(outside)
+        let value = self.guard.block_on(session.backend.sequences.next_of_many(&sequence, draws)).flatten();
+        value.inspect_err(|error| session.count_error(error)).map_err(outside)
     }
 
     fn current_value(&self, sequence: Option<(&str, &str)>) -> pg::Result<i64> {
@@ -156,7 +160,8 @@ impl pg::Host for SessionHost<'_> {
 
     fn set_value(&self, schema: &str, sequence: &str, value: i64, called: bool) -> pg::Result<i64> {
         let (sequence, session) = (self.usable_sequence(schema, sequence, SequenceUse::Set)?, self.session.borrow());
-        self.guard.block_on(session.backend.sequences.set(&sequence, value, called)).flatten().map_err(outside)
+        let value = self.guard.block_on(session.backend.sequences.set(&sequence, value, called)).flatten();
+        value.inspect_err(|error| session.count_error(error)).map_err(outside)
     }
 
     fn interrupted(&self) -> pg::Result<()> {

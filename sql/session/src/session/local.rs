@@ -46,7 +46,7 @@ impl LocalSession {
         let (result, session) = self
             .thread
             .run(async move {
-                let result = method(&mut session).await;
+                let result = method(&mut session).await.inspect_err(|error| session.count_error(error));
                 (result, session)
             })
             .await;

@@ -217,7 +217,7 @@ impl Session {
             old_snapshots: Default::default(),
 
             round_trips: None,
-            cumulative: cumulative_statistics::CumulativeStatistics::new(counters),
+            cumulative: cumulative_statistics::CumulativeStatistics::new(counters, gateway.spill_space(&backend)),
             lock_release: None,
         };
         let mut session = Session {

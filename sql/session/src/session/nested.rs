@@ -232,7 +232,10 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn new_store(&self) -> Box<dyn ValueStore> {
-        Box::new(SpilledValues(RowStore::new(&self.session.borrow().gateway.config().spill), RecordCursor::default()))
+        Box::new(SpilledValues(
+            RowStore::new(&self.session.borrow().transaction.cumulative.spill),
+            RecordCursor::default(),
+        ))
     }
 
     fn begin_subtransaction(&self) -> pg::Result<usize> {

@@ -253,7 +253,7 @@ impl Session {
             self.usable(&plan.locks, &mut reader).await.map(|()| (reader, filling))
         })??;
         let fills = (filling.is_some() && query.writes).then(|| self.fills_with(&query, &reader));
-        let spill = self.gateway.config().spill.clone();
+        let spill = self.transaction.cumulative.spill.clone();
         let mut executor = Executor::new(Arc::clone(&plan.plan), parameters, reader.clone(), spill, options.demand);
         if options.instruments {
             executor.state.instrumentation.resize_with(plan.plan.node_count, Default::default);

@@ -104,8 +104,10 @@ impl Session {
         (single, again): (bool, bool),
     ) -> SqlResult<RunningStatement> {
         let mut result = RunningStatement::new(self.shape(&portal.plan), Tag::Select);
-        let mut rows =
-            CursorRows::new(portal.cursor.map_or(Some(false), |cursor| cursor.scroll), &self.gateway.config().spill);
+        let mut rows = CursorRows::new(
+            portal.cursor.map_or(Some(false), |cursor| cursor.scroll),
+            &self.transaction.cumulative.spill,
+        );
         let mut shown = statement.main.filter(|_| portal.plan.fields.is_some());
         if !matches!(portal.rule_rows, RuleRows::Discarded)
             && let Some((at, fields)) = statement.select_action()?
@@ -149,7 +151,7 @@ impl Session {
         let tag = statement.tag.map(str::to_owned).or_else(|| Some(write_tag(write_kind?, count)));
         result.tag = tag.map_or(Tag::Select, Tag::Fixed);
         if let Some(query) = shown.and_then(|at| statement.queries.get(at)) {
-            let (query, space) = (Arc::clone(query), &self.gateway.config().spill);
+            let (query, space) = (Arc::clone(query), &self.transaction.cumulative.spill);
             result.source = Source::Query(Box::new(match (streamed, portal.cursor) {
                 (Some(running), Some(cursor)) => QueryRows::of_cursor(query, running, cursor.scroll, space),
                 (running, _) => QueryRows { query, running, rows, scan: None },

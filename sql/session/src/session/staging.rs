@@ -64,9 +64,9 @@ impl Session {
     pub(super) async fn begin_load(&mut self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>> {
         let (storage, gateway) = (table.storage_id, Arc::clone(&self.gateway));
         let xmin = table::codec::Xmin::of_writer(&self.txn().await?);
-        let writer = |table: &Table| {
-            BulkWriter::new(gateway.client().clone(), Target::new(Arc::clone(table)), xmin, &gateway.config().spill)
-        };
+        let spill = self.transaction.cumulative.spill.clone();
+        let writer =
+            |table: &Table| BulkWriter::new(gateway.client().clone(), Target::new(Arc::clone(table)), xmin, &spill);
         if let Some(pending) = self.open(false)?.pending.as_mut().filter(|own| own.unpublished.contains(&storage)) {
             Arc::make_mut(pending).fill(storage);
             gateway.note_garbage(garbage::Garbage::Storage(storage)).await?;

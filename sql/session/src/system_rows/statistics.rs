@@ -33,12 +33,14 @@ pub async fn with_sizes(
     client: &kv::Client,
 ) -> SqlResult<SystemTable> {
     let (summaries, mut sized) = (statistics::summaries(client).await?, pg_class.clone());
+    let partitioned_rows = statistics::partitioned::row_counts(client).await?;
     let size = |table: &Table| {
+        if table.family.partitioned_by.is_some() {
+            return Some((oids::of(table.id), (*partitioned_rows.get(&table.id)?, -1)));
+        }
         let own = summaries.get(&table.storage_id)?;
-        let members = snapshot.with_partitions(table.id).into_iter();
-        let rows: u64 = members.filter_map(|member| Some(summaries.get(&member.storage_id)?.rows)).sum();
         let pages = i32::try_from(own.bytes.div_ceil(PAGE_BYTES)).unwrap_or(i32::MAX);
-        Some((oids::of(table.id), (rows, if table.family.partitioned_by.is_some() { -1 } else { pages })))
+        Some((oids::of(table.id), (own.rows, pages)))
     };
     let by_oid = BTreeMap::from_iter(snapshot.tables().filter_map(size));
     let [oid, tuples, pages] =

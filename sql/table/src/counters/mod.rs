@@ -10,7 +10,7 @@
 mod session;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::atomic::{AtomicU64, Ordering},
 };
 
@@ -37,8 +37,8 @@ pub enum Counter {
     Commits = 5,
     /// The number of rolled back transactions in a database.
     Rollbacks = 6,
-    /// The rows inserted less those deleted, modulo 2⁶⁴, without the changes that were rolled back. TRUNCATE sets
-    /// the count of its own SQL node to zero.
+    /// For the planner: the rows inserted less those deleted, modulo 2⁶⁴, without the changes that were rolled back.
+    /// TRUNCATE sets the count of its own SQL node to zero.
     NetRows = 7,
     /// The number of times that ANALYZE has run on a table.
     Analyses = 8,
@@ -55,6 +55,29 @@ pub enum Counter {
     CallMicros = 13,
     /// The same without the time of the tracked calls within them.
     OwnCallMicros = 14,
+    /// The committed rows inserted less those deleted, modulo 2⁶⁴. It belongs to a table's
+    /// [`contents_id`](catalog::TableDescriptor::contents_id) instead of an oid, so TRUNCATE restarts it on all nodes.
+    LiveRows = 15,
+    /// The number of committed row changes in a table since any node last analysed it.
+    ModifiedRows = 16,
+    /// The time of a database's sessions, in microseconds.
+    SessionMicros = 17,
+    /// The part of that time in which they ran statements.
+    ActiveMicros = 18,
+    /// The part of that time in which they were idle in a transaction.
+    IdleInTransactionMicros = 19,
+    /// The number of a database's sessions that have lost their client.
+    AbandonedSessions = 20,
+    /// The number of a database's sessions that a fatal error has ended.
+    FatalSessions = 21,
+    /// The number of a database's sessions that an administrator has ended.
+    KilledSessions = 22,
+    /// The number of deadlocks whose victim was a session of a database.
+    Deadlocks = 23,
+    /// The number of temporary files that the statements of a database have written and closed.
+    TemporaryFiles = 24,
+    /// The total size of those files, in bytes.
+    TemporaryBytes = 25,
 }
 
 /// The cumulative statistics counters of one SQL node.
@@ -92,7 +115,10 @@ impl Counters {
     pub fn reset(&self, database: &CatalogSnapshot, only: Option<u32>, now_us: u64) {
         let (own, is_meant) =
             (oids::database(database.searched().database), |oid: u32| only.is_none_or(|own| own == oid));
-        self.0.retain(|&(_, oid), value| match is_meant(oid) {
+        let tables = database.tables().filter(|table| is_meant(oids::of(table.id)));
+        let contents = BTreeSet::from_iter(tables.map(|table| table.contents_id()));
+        self.0.retain(|&(counter, oid), value| match is_meant(oid) {
+            _ if counter == Counter::LiveRows as u32 => !contents.contains(&oid),
             false => true,
             // The counters of a function stay, because they read as NULL only until its first call.
             true if is_function(database, oid) => {
@@ -115,7 +141,11 @@ impl Counters {
     pub fn prune(&self, catalog: &CatalogSnapshot) {
         let is_new = |oid: u32| pg::oids::table_of(oid).is_some_and(|id| id > catalog.highest_id());
         let is_database = |oid: u32| catalog.databases().any(|known| oids::database(known.id) == oid);
+        let contents = BTreeSet::from_iter(catalog.tables().map(|table| table.contents_id()));
         self.0.retain(|&(counter, oid), _| {
+            if counter == Counter::LiveRows as u32 {
+                return contents.contains(&oid) || oid > catalog.highest_id();
+            }
             let is_of_system = counter == Counter::ResetTime as u32 && oid < pg::oids::oid_of(0);
             let is_of_table = catalog.table_with(oid).is_some() || is_new(oid);
             is_of_system || is_of_table || is_function(catalog, oid) || is_database(oid)
@@ -125,6 +155,12 @@ impl Counters {
 
 fn is_function(catalog: &CatalogSnapshot, oid: u32) -> bool {
     pg::oids::object_of(oid).and_then(|id| catalog.object(id)).is_some_and(|own| own.kind == pg::ObjectKind::Function)
+}
+
+/// Sets [`Counter::ModifiedRows`] of an analysed table to zero on all gateways that answer.
+pub async fn clear_modified_rows(client: &kv::Client, table: &catalog::TableDescriptor) -> SqlResult<()> {
+    let request = CountersRequest { analysed_oid: oids::of(table.id), ..CountersRequest::default() };
+    Ok(client.ask_gateways(Body::Counters(request)).await.map(drop)?)
 }
 
 /// The counters summed over all gateways that answered.

@@ -27,6 +27,7 @@ impl SubtransactionCounts {
     /// As in PostgreSQL, TRUNCATE discards the counts of the rows that the transaction has written before.
     fn truncate(&mut self, oid: u32) {
         let before = WRITES.map(|counter| self.counts.remove(&(counter, oid)).unwrap_or(0));
+        self.counts.remove(&(Counter::ModifiedRows, oid));
         self.truncated.entry(oid).or_insert(before);
     }
 
@@ -39,7 +40,7 @@ impl SubtransactionCounts {
             if counter == Counter::NetRows {
                 node.add(counter, id, count.wrapping_neg());
             }
-            counter != Counter::NetRows
+            !matches!(counter, Counter::NetRows | Counter::LiveRows | Counter::ModifiedRows)
         });
     }
 }
@@ -71,23 +72,33 @@ impl SessionCounters {
     /// Counts rows that were inserted, updated or deleted. The counters that the planner reads change at once.
     pub fn wrote(&self, counter: Counter, table: &TableDescriptor, rows: u64) {
         let oid = oids::of(table.id);
-        self.add(counter, oid, rows);
+        let mut levels = self.levels.lock();
+        let Some(level) = levels.last_mut() else { return };
+        level.add(counter, oid, rows);
+        level.add(Counter::ModifiedRows, oid, rows);
         self.node.add(Counter::Unanalysed, oid, rows);
         if counter != Counter::Updated {
-            self.resize(oid, if counter == Counter::Inserted { rows } else { rows.wrapping_neg() });
+            let change = if counter == Counter::Inserted { rows } else { rows.wrapping_neg() };
+            level.add(Counter::LiveRows, table.contents_id(), change);
+            self.resize(level, oid, change);
         }
     }
 
-    /// Adds `change` to a table's [`Counter::NetRows`] on the gateway, and notes it for a rollback.
-    fn resize(&self, oid: u32, change: u64) {
-        self.add(Counter::NetRows, oid, change);
+    /// Adds `change` to a table's [`Counter::NetRows`] on the gateway, and notes it in `level` for a rollback.
+    fn resize(&self, level: &mut SubtransactionCounts, oid: u32, change: u64) {
+        level.add(Counter::NetRows, oid, change);
         self.node.add(Counter::NetRows, oid, change);
+    }
+
+    /// Counts an event of the session's database at once, whatever becomes of the transaction.
+    pub fn count_event(&self, counter: Counter) {
+        self.node.add(counter, self.database, 1);
     }
 
     /// Notes the TRUNCATE of the table with this oid.
     pub fn truncated(&self, oid: u32) {
-        self.resize(oid, self.node.get(Counter::NetRows, oid).wrapping_neg());
         if let Some(level) = self.levels.lock().last_mut() {
+            self.resize(level, oid, self.node.get(Counter::NetRows, oid).wrapping_neg());
             level.truncate(oid);
         }
     }
@@ -161,5 +172,6 @@ mod tests {
         session.end_transaction(true);
         assert_eq!((session.get(Counter::Inserted, oid), node.get(Counter::Inserted, oid)), (None, 5));
         assert_eq!((node.get(Counter::NetRows, oid), node.get(Counter::Inserted, 5)), (2, 5));
+        assert_eq!((node.get(Counter::LiveRows, 100), node.get(Counter::ModifiedRows, oid)), (2, 2));
     }
 }

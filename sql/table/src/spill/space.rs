@@ -11,6 +11,7 @@ use std::{
 use catalog::error::{SqlError, SqlResult, SqlState};
 
 use super::driver::{FileDriver, TemporaryFile};
+use crate::counters::{Counter, Counters};
 
 /// The memory, in bytes, that each query operator may use without reserving it from the shared pool. So an operator can
 /// always make progress, and a short statement never touches the pool. Reservations also grow in steps of this size.
@@ -28,7 +29,14 @@ const DISK_CHECK_BYTES: u64 = 16 << 20;
 
 /// A memory pool with temporary files. Clones share both.
 #[derive(Clone, Debug)]
-pub struct SpillSpace(Arc<Pool>);
+pub struct SpillSpace(Arc<Pool>, Option<Arc<FileAccount>>);
+
+/// Where closed temporary files are counted: a gateway's counters, and the oid of a database.
+#[derive(Debug)]
+struct FileAccount {
+    counters: Arc<Counters>,
+    database: u32,
+}
 
 #[derive(Debug)]
 struct Pool {
@@ -67,7 +75,21 @@ impl SpillSpace {
     fn with_driver(memory_bytes: usize, disk_bytes: u64, driver: FileDriver) -> Self {
         let floor = (memory_bytes / FLOORS_IN_POOL).clamp(1, FLOOR_BYTES);
         let (reserved, on_disk, written) = Default::default();
-        SpillSpace(Arc::new(Pool { memory_bytes, floor, reserved, disk_bytes, on_disk, written, driver }))
+        SpillSpace(Arc::new(Pool { memory_bytes, floor, reserved, disk_bytes, on_disk, written, driver }), None)
+    }
+
+    /// Returns the same pool, with its files counted for the database that has the oid `database`.
+    #[must_use]
+    pub fn counted_in(&self, counters: Arc<Counters>, database: u32) -> Self {
+        SpillSpace(Arc::clone(&self.0), Some(Arc::new(FileAccount { counters, database })))
+    }
+
+    /// Counts closed temporary files and their total size. A [`SpillFile`] counts itself; DataFusion's files do not.
+    pub fn count_files(&self, files: u64, bytes: u64) {
+        if let Some(account) = &self.1 {
+            account.counters.add(Counter::TemporaryFiles, account.database, files);
+            account.counters.add(Counter::TemporaryBytes, account.database, bytes);
+        }
     }
 
     /// Creates a memory reservation of zero bytes in this pool.
@@ -209,6 +231,7 @@ impl SpillFile {
 impl Drop for SpillFile {
     fn drop(&mut self) {
         self.space.0.on_disk.fetch_sub(self.bytes, Relaxed);
+        self.space.count_files(1, self.bytes);
     }
 }
 
@@ -231,6 +254,14 @@ mod tests {
         drop(first);
         assert!(second.try_resize(900) && second.try_resize(0));
         assert_eq!(space.0.reserved.load(Relaxed), 0);
+    }
+
+    #[test]
+    fn a_closed_file_counts_for_its_database() {
+        let counters = Arc::new(Counters::default());
+        let space = SpillSpace::in_memory(0).counted_in(Arc::clone(&counters), 5);
+        space.file().unwrap().append(b"abc").unwrap();
+        assert_eq!([Counter::TemporaryFiles, Counter::TemporaryBytes].map(|counter| counters.get(counter, 5)), [1, 3]);
     }
 
     #[test]

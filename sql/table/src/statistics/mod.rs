@@ -4,6 +4,7 @@
 //!   system table 15, index 0    storage id u32 → Summary
 //!                    index 1    storage id u32 → the sample, a sorted run of stored rows
 //!                    index 2    object id u32  → the data of a statistics object (CREATE STATISTICS)
+//!                    index 8    table id u32   → the row count of a partitioned table
 //! ```
 //!
 //! The planner evaluates conditions on the sample, so it can also estimate patterns and correlated columns
@@ -19,6 +20,7 @@ mod analysis;
 pub mod distribution;
 pub mod multivariate;
 pub mod object;
+pub mod partitioned;
 mod sample;
 
 use std::{
@@ -497,7 +499,10 @@ impl Statistics {
         let Some(table) = home.by_id(table.id).cloned() else { return Ok(()) };
         let (statistics, database) = (Arc::clone(self), home.searched().database);
         let options = AnalyzeOptions::automatic(home);
-        let analysis = async move { statistics.analyze(&table, &options).await.map(drop) };
+        let analysis = async move {
+            statistics.analyze(&table, &options).await?;
+            crate::counters::clear_modified_rows(&statistics.client, &table).await
+        };
         let analysis = user_types::in_session(database, analysis);
         let Some(background) = &self.background else { return analysis.await };
         // Dropping the `result` handle cancels the analysis.

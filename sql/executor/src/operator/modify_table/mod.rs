@@ -169,6 +169,7 @@ impl ModifyTableCall<'_, '_> {
     fn run(&mut self, is_root: bool) -> SqlResult<bool> {
         while self.next_row()? {
             self.state.row_number += 1;
+            self.execution.state.writes.input_rows += u64::from(is_root);
             let is_written = match (&self.node.relation.table, &self.node.old_row) {
                 (None, _) => self.write_view()?,
                 (_, OldRow::Stored { row, value, .. }) => self.write_joined(row, *value)?,

@@ -16,11 +16,12 @@ use pg::{
     ddl::{AlterAction, AlterTable, Ddl, Hint},
     maintenance::{Maintenance, MaintenanceTarget, RelationName},
 };
-use table::statistics::{AnalyzeOptions, distribution::DEFAULT_TARGET};
+use table::statistics::{AnalyzeOptions, distribution::DEFAULT_TARGET, partitioned::store_row_counts};
 
 use super::{UtilityStatement, shared};
 use crate::session::log_settings::LogClass;
 use crate::{
+    ddl::{PendingDdl, foreign_key},
     session::{Session, command::SchemaStatement, portal::RunningStatement, settings::STATISTICS_TARGET},
     table_locks::TableLockRequest,
 };
@@ -51,12 +52,16 @@ impl UtilityStatement for Maintenance {
             for target in self.kept.iter().filter(|_| self.tag != CLUSTER) {
                 session.check_system_table(self, &target.table, &catalog);
             }
+            let mut partitioned = Vec::new();
             for (table, is_named, columns) in tables(self, &catalog) {
-                session.maintain(self, &table, is_named, columns).await?;
+                let is_analysed = session.maintain(self, &table, is_named, columns).await?;
+                partitioned.extend((is_analysed && table.family.partitioned_by.is_some()).then_some(table.id));
                 if single {
                     session.commit().await?;
                 }
             }
+            let (gateway, catalog) = (Arc::clone(&session.gateway), session.snapshot());
+            session.guard().run(store_row_counts(gateway.client(), &catalog, &partitioned)).await?;
             Ok(RunningStatement::done(self.tag))
         })
     }
@@ -117,23 +122,23 @@ impl Session {
     }
 
     /// Runs VACUUM, ANALYZE or CLUSTER on one table. Skips the table if the user may not maintain it, if it was
-    /// dropped, or if it is locked and the statement says SKIP_LOCKED.
+    /// dropped, or if it is locked and the statement says SKIP_LOCKED. Returns whether it was analysed.
     async fn maintain(
         &mut self,
         statement: &Maintenance,
         table: &Table,
         is_named: bool,
         columns: &[String],
-    ) -> SqlResult<()> {
+    ) -> SqlResult<bool> {
         let (catalog, verb, name) = (self.snapshot(), statement.tag.to_lowercase(), &table.name);
         if let Err(error) = catalog.check_owner(&Securable::table(table)) {
             if statement.tag == CLUSTER {
-                return if is_named { Err(error) } else { Ok(()) };
+                return if is_named { Err(error) } else { Ok(false) };
             }
             if catalog.check_owner(&Securable::database(&self.backend.database)).is_err() {
                 let message = format!("skipping \"{name}\" --- only table or database owner can {verb} it");
                 self.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
-                return Ok(());
+                return Ok(false);
             }
         }
         let rewrites = statement.full || statement.tag == CLUSTER;
@@ -149,14 +154,33 @@ impl Session {
                 (SqlState::LOCK_NOT_AVAILABLE, "lock not available")
             }
             Ok(()) if !exists => (SqlState::UNDEFINED_TABLE, "relation no longer exists"),
-            Ok(()) if statement.analyzes => return self.analyze_table(table.id, columns).await,
-            other => return other,
+            Ok(()) if statement.analyzes => return self.analyze_table(table.id, columns).await.map(|()| true),
+            other => return other.map(|()| false),
         };
         if is_named {
             let message = format!("skipping {verb} of \"{name}\" --- {reason}");
             self.notices.push(SqlError::notice(Severity::Warning, state, message));
         }
-        Ok(())
+        Ok(false)
+    }
+
+    /// Updates what ANALYZE changes beside a table's statistics: `n_mod_since_analyze`, unless the statement names
+    /// `columns`, and `relhassubclass`.
+    async fn finish_analysis(&mut self, id: u32, columns: &[String]) -> SqlResult<()> {
+        let (gateway, catalog) = (Arc::clone(&self.gateway), self.snapshot());
+        let Some(table) = catalog.by_id(id) else { return Ok(()) };
+        if columns.is_empty() {
+            self.guard().run(table::counters::clear_modified_rows(gateway.client(), table)).await?;
+        }
+        if !table.family.children.is_empty() || table.annotation(AnnotationKind::FormerChild, WHOLE).is_none() {
+            return Ok(());
+        }
+        let base = self.catalog.of(self.backend.database.id);
+        let mut pending = self.open(false)?.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
+        let Some(mut new) = pending.catalog.by_id(id).map(|table| foreign_key::next(table)) else { return Ok(()) };
+        new.annotate(AnnotationKind::FormerChild, WHOLE, None);
+        pending.put(Arc::new(new));
+        self.keep_changes(pending)
     }
 
     /// Samples a table and its inheritance children. The caller handles partitions separately.
@@ -180,7 +204,7 @@ impl Session {
                 self.notices.extend(warnings);
             }
         }
-        Ok(())
+        self.finish_analysis(id, columns).await
     }
 }
 
