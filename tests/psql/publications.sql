@@ -40,6 +40,8 @@ update log set line = 'b';
 alter publication cheap set (publish = 'update, delete');
 update log set line = 'c';
 delete from log where false;
+explain update log set line = 'c';
+explain with gone as (delete from log returning at) select * from gone;
 insert into log values (2, 'b');
 alter table log replica identity full;
 delete from log where at = 2;

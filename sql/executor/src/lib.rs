@@ -23,4 +23,5 @@ mod run;
 mod sorter;
 pub mod trigger;
 
+pub use operator::modify_table::check_replica_identities;
 pub use run::Executor;

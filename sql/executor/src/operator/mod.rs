@@ -12,7 +12,7 @@ mod limit;
 mod lock_rows;
 mod materialize;
 mod memoize;
-mod modify_table;
+pub(crate) mod modify_table;
 mod nested_loop;
 mod project;
 mod project_set;

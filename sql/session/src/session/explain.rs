@@ -207,6 +207,7 @@ impl Session {
             running.executor
         } else {
             let plan = plan.map_or_else(|| self.plan_query(query, parameters), |known| Ok(Arc::clone(&known.plan)))?;
+            executor::check_replica_identities(&plan, &self.snapshot())?;
             let (reader, _) = self.guard().block_on(self.reader())??;
             Executor::new(plan, parameters.to_vec(), reader, self.gateway.config().spill.clone(), Demand::All)
         };

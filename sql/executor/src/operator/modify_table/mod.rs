@@ -123,6 +123,12 @@ fn writes(plan: &Plan) -> impl Iterator<Item = &ModifyTable> {
     roots.filter_map(|root| if let NodeKind::ModifyTable(modify) = &*root.kind { Some(modify) } else { None })
 }
 
+/// Makes the checks of publications for a plan that does not run, as in EXPLAIN. Fails as
+/// [`CatalogSnapshot::check_replica_identity`] does.
+pub fn check_replica_identities(plan: &Plan, catalog: &CatalogSnapshot) -> SqlResult<()> {
+    writes(plan).try_for_each(|node| check_published_tables(node, plan, catalog))
+}
+
 /// Checks the replica identity of the tables that a statement may change: its target, and those of the target's
 /// descendants that the plan scans.
 fn check_published_tables(node: &ModifyTable, plan: &Plan, catalog: &CatalogSnapshot) -> SqlResult<()> {
