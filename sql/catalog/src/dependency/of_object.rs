@@ -126,8 +126,14 @@ fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: 
         };
         rows.add(dependent, kind, meant(catalog, object, names, referenced));
     }
-    if let (ObjectKind::Query, Some(table)) = (object.kind, object.rule_of) {
-        rows.add(rule, Internal, [Address::relation(oids::of(table))]);
+    let view = match object.kind {
+        ObjectKind::View => Some(oids::view(object.id)),
+        ObjectKind::Query => object.rule_of.map(oids::of),
+        _ => None,
+    };
+    // A view's rule is part of the view. In PostgreSQL 15 it also refers to the view, as OLD and NEW.
+    for kind in [Internal, Normal] {
+        rows.add(rule, kind, view.map(Address::relation));
     }
     if let Some(extension) = object.extension {
         let extension = Address::new(PG_EXTENSION, oids::view(extension));

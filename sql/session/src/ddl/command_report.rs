@@ -134,7 +134,10 @@ impl ExecutedCommand {
             steps.extend(addresses.first().map(step));
         }
         let name = name.filter(|name| steps.is_empty() && (self.replaces || resolve(&self.before, name).is_err()));
-        steps.extend(name.and_then(|name| resolve(after, name).ok()).map(|own| (tag, own)));
+        if let Some(own) = name.and_then(|name| resolve(after, name).ok()) {
+            // PostgreSQL replaces a view in two steps: first its columns and options, then its query.
+            steps.extend(std::iter::repeat_n((tag, own), if tag == "CREATE VIEW" { 2 } else { 1 }));
+        }
         steps
     }
 
