@@ -43,12 +43,15 @@ pub struct DdlTransaction<'a> {
     /// The postponed ACCESS EXCLUSIVE lock of an online table rewrite. Other sessions can write to the table until the
     /// rewrite takes this lock, near its end.
     pub(crate) late_lock: Option<super::rewrite::LateLock>,
+    /// Called with a table's id before its rows are read, to fire the event `table_rewrite`.
+    pub(crate) before_scan: &'a (dyn Fn(u32) -> SqlResult<()> + Sync),
 }
 
 impl DdlTransaction<'_> {
     /// Returns a transaction that sees all committed rows of these tables and this transaction's own changes. The
     /// caller must have blocked other writers.
     pub async fn reader(&self, gateway: &Gateway, tables: &[&TableDescriptor]) -> SqlResult<Txn> {
+        tables.iter().try_for_each(|table| (self.before_scan)(table.id))?;
         let written = |table: &&&TableDescriptor| {
             let range = rows_of(table.storage_id);
             self.txn.as_ref().is_some_and(|txn| txn.may_have_written(&range))

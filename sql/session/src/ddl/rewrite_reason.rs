@@ -4,20 +4,26 @@
 use catalog::{CatalogSnapshot, Table, analyzer_catalog, types::ColumnType};
 use pg::{
     SessionSnapshot, Zone,
-    ddl::{AlterAction, AlterTable, ColumnAction, ColumnDefinition, ColumnValue, ExpressionForm, Hint},
+    ddl::{AlterAction, ColumnAction, ColumnDefinition, ColumnValue, ExpressionForm, Hint},
     oid,
 };
 
-use super::{alter_table, object, type_name};
+use super::{object, type_name};
 
 /// The bits of `pg_event_trigger_table_rewrite_reason()`.
 const PERSISTENCE: i32 = 1;
 const DEFAULT_VALUE: i32 = 2;
 const COLUMN_TYPE: i32 = 4;
 
-/// Returns the oid of each table that the statement will rewrite, with the reasons. `zone` is the session's time zone.
-pub fn of(catalog: &CatalogSnapshot, alter: &AlterTable, facts: &SessionSnapshot, zone: &Zone) -> Vec<(u32, i32)> {
-    let Some(table) = alter_table::table(catalog, alter) else { return Vec::new() };
+/// Returns the oid of each table that these subcommands rewrite, with the reasons. They apply to `table`, and unless
+/// `only` to its descendants. `zone` is the session's time zone.
+pub fn of(
+    catalog: &CatalogSnapshot,
+    (table, only): (&Table, bool),
+    actions: &[AlterAction],
+    facts: &SessionSnapshot,
+    zone: &Zone,
+) -> Vec<(u32, i32)> {
     // Six-month steps from 1970 on meet any daylight saving time.
     let is_utc = (0..128).all(|step| zone.offset_at(step * 182 * 86_400) == 0);
     let reason = |action: &AlterAction| match action {
@@ -32,8 +38,8 @@ pub fn of(catalog: &CatalogSnapshot, alter: &AlterTable, facts: &SessionSnapshot
         }
         _ => 0,
     };
-    let reasons = alter.actions.iter().fold(0, |all, action| all | reason(action));
-    let members = if alter.only { vec![table] } else { catalog.descendants(table.id) };
+    let reasons = actions.iter().fold(0, |all, action| all | reason(action));
+    let members = if only { vec![table] } else { catalog.descendants(table.id) };
     let stored = members.into_iter().filter(|member| member.family.partitioned_by.is_none());
     let own = stored
         .map(|member| (member.address().oid, if member.id == table.id { reasons } else { reasons & !PERSISTENCE }));

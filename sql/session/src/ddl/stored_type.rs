@@ -15,7 +15,7 @@ use catalog::{
     table_locks::Mode,
     types::Datum,
 };
-use pg::{ObjectKind, oids::definer_of_type};
+use pg::{ObjectKind, ddl::AlterAction, oids::definer_of_type};
 
 use super::{
     PendingDdl, domain, foreign_key,
@@ -61,6 +61,24 @@ impl AlterStoredType {
         let typed =
             self.types(catalog).filter(|_| self.cascade).flat_map(|known| super::typed_table::locks(catalog, known.id));
         columns.map(|(table, _)| (table.id, Mode::AccessExclusive)).chain(typed).collect()
+    }
+
+    /// Returns true if the statement may change the columns of typed tables.
+    pub fn alters_typed_tables(&self, catalog: &CatalogSnapshot) -> bool {
+        self.cascade && self.types(catalog).any(|known| !super::typed_table::tables_of(catalog, known.id).is_empty())
+    }
+
+    /// Returns the typed tables that follow the statement, and the subcommands of ALTER TABLE by which they do.
+    /// `before` and `after` are the catalogs around the statement.
+    pub fn typed_table_changes(
+        &self,
+        [before, after]: [&CatalogSnapshot; 2],
+    ) -> SqlResult<(Vec<Table>, Vec<AlterAction>)> {
+        let Some(changed) = self.types(before).find(|old| after.object(old.id) != Some(old)) else {
+            return Ok((Vec::new(), Vec::new()));
+        };
+        let actions = super::typed_table::changes([before, after], changed.id)?;
+        Ok((super::typed_table::tables_of(before, changed.id), actions))
     }
 
     /// Rewrites the tables that store values of the altered type. Fails with 0A000 if such values are inside a range

@@ -126,7 +126,7 @@ pub(super) fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: 
 }
 
 /// Returns the tables of the composite type with this object id.
-fn tables_of(catalog: &CatalogSnapshot, type_id: u32) -> Vec<Table> {
+pub(super) fn tables_of(catalog: &CatalogSnapshot, type_id: u32) -> Vec<Table> {
     catalog.tables().filter(|table| table.family.of_type().and_then(object_of) == Some(type_id)).cloned().collect()
 }
 
@@ -176,7 +176,7 @@ fn with_type(pending: &mut PendingDdl, table: &Table, oid: Option<String>) -> Ta
 }
 
 /// Returns the subcommands of ALTER TABLE that match the difference between two versions of a composite type.
-fn changes(versions: [&CatalogSnapshot; 2], type_id: u32) -> SqlResult<Vec<AlterAction>> {
+pub(super) fn changes(versions: [&CatalogSnapshot; 2], type_id: u32) -> SqlResult<Vec<AlterAction>> {
     let [old, new] = versions.map(|catalog| -> SqlResult<BTreeMap<_, _>> {
         let names = analyzer_catalog::about(type_id, catalog)?;
         let numbers = names.attributes(type_id).into_iter().map(|(number, _)| number);

@@ -86,7 +86,7 @@ impl SchemaStatement<'_> {
 pub(super) const MAX_DDL_RETRIES: u32 = 50;
 
 /// Updates what is derived from the objects that a DDL statement has changed since the catalog `before`.
-async fn settle(
+pub(super) async fn settle(
     gateway: &crate::gateway::Gateway,
     before: &CatalogSnapshot,
     pending: &mut PendingDdl,
@@ -536,7 +536,7 @@ impl Session {
     }
 
     /// Fails with 25006 in a read-only transaction, and with 42501 if the user lacks the privileges.
-    async fn admit_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
+    pub(super) async fn admit_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
         self.catalog.held().await?;
         let command = match statement {
             SchemaStatement::Ddl(ddl, _) => ddl.tag(),
@@ -582,17 +582,8 @@ impl Session {
         let keeps_snapshot = matches!(self.isolation()?, Isolation::RepeatableRead | Isolation::Serializable)
             && !self.open(false)?.unread;
         let (settings, locks_late) = (self.timed_settings(), late_lock.is_some());
-        let transaction = DdlTransaction {
-            evaluator: &settings,
-            single,
-            snapshot: txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken()),
-            txn,
-            settings: settings.clone(),
-            lock_timeout: self.lock_timeout(),
-            guard: self.guard(),
-            backend: Arc::clone(&self.backend),
-            late_lock,
-        };
+        let snapshot = txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken());
+        let transaction = DdlTransaction { snapshot, txn, late_lock, ..self.ddl_transaction(&settings, single) };
         let open = self.open(false)?;
         let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
         let searched = self.searched(&pending.catalog, true);
@@ -634,8 +625,25 @@ impl Session {
         Ok(Some(tag))
     }
 
+    /// Returns the context of a schema change that reads only committed rows, and evaluates expressions without the
+    /// session. `single` means that the statement is its own transaction.
+    pub(super) fn ddl_transaction<'a>(&self, settings: &'a FormatSettings, single: bool) -> DdlTransaction<'a> {
+        DdlTransaction {
+            evaluator: settings,
+            single,
+            snapshot: None,
+            txn: None,
+            settings: settings.clone(),
+            lock_timeout: self.lock_timeout(),
+            guard: self.guard(),
+            backend: Arc::clone(&self.backend),
+            late_lock: None,
+            before_scan: &|_: u32| Ok(()),
+        }
+    }
+
     /// Discards a statement's schema changes, and deletes the rows and index entries that it has bulk-loaded.
-    fn discard_changes(&mut self, mut pending: PendingDdl, before: &CatalogSnapshot) -> SqlResult<()> {
+    pub(super) fn discard_changes(&mut self, mut pending: PendingDdl, before: &CatalogSnapshot) -> SqlResult<()> {
         if let Some(earlier) = &self.open(false)?.pending {
             pending.unpublished.retain(|id| !earlier.unpublished.contains(id));
             pending.unpublished_indexes.retain(|id| !earlier.unpublished_indexes.contains(id));
@@ -667,7 +675,7 @@ impl Session {
     }
 
     /// Runs a DDL statement, adding its changes to the uncommitted schema changes `pending`. Returns the command tag.
-    async fn apply(
+    pub(super) async fn apply(
         &mut self,
         pending: &mut PendingDdl,
         statement: SchemaStatement<'_>,
@@ -691,7 +699,9 @@ impl Session {
             SchemaStatement::Define(sql, tag @ "ALTER TYPE") if let Some(alter) = AlterStoredType::of(sql) => {
                 let before = Arc::clone(&pending.catalog);
                 self.define(pending, sql, tag).await?;
-                let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
+                let evaluator = SessionEvaluator::new(self);
+                let before_scan = |table: u32| evaluator.before_scan(table);
+                let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
                 let place = partition::DdlScope { gateway: &gateway, transaction, facts: &facts };
                 return alter.follow(place, pending, &before).await.map(|()| tag);
             }
@@ -808,7 +818,8 @@ impl Session {
             }
             _ => SessionEvaluator::new(self),
         };
-        let transaction = &DdlTransaction { evaluator: &evaluator, ..transaction };
+        let before_scan = |table: u32| evaluator.before_scan(table);
+        let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
         let place = partition::DdlScope { gateway, transaction, facts: &facts };
         match statement {
             Ddl::CreateTable(create) => Box::pin(partition::create(place, pending, create, earlier)).await,

@@ -33,6 +33,11 @@ impl<'a> SessionEvaluator<'a> {
         let owner = Some(catalog.protection(&Securable::table(table)).owner).filter(|owner| *owner != catalog.user());
         SessionEvaluator { session: Mutex::new(session), owner }
     }
+
+    /// Fires the events that are due before a schema change reads the rows of the table with this id.
+    pub fn before_scan(&self, table: u32) -> SqlResult<()> {
+        self.session.lock().fire_rewrites_before_scan(table)
+    }
 }
 
 impl Evaluator for SessionEvaluator<'_> {

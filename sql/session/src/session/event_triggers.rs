@@ -1,7 +1,7 @@
 //! Fires event triggers around DDL commands (PostgreSQL manual, 40.1).
 //!
 //! ```text
-//!   ddl_command_start ──► table_rewrite ──► the command ──► sql_drop ──► ddl_command_end
+//!   ddl_command_start ──► the command, with table_rewrite ──► sql_drop ──► ddl_command_end
 //! ```
 //!
 //! All of that is one transaction. A command with CONCURRENTLY has its own transactions, so its first and last events
@@ -16,7 +16,7 @@ use catalog::{
 use pg::{
     ObjectKind, ParsedStatement, Rows,
     access::AccessStatement,
-    ddl::{Ddl, DdlCommand, DdlEvent, Utility},
+    ddl::{CreateIndex, Ddl, DdlCommand, DdlEvent, Utility},
 };
 
 use super::{
@@ -25,12 +25,13 @@ use super::{
     host::HostScope,
     log_settings::LogClass,
     portal::{Portal, RunningStatement},
+    table_rewrite::RewriteEvents,
 };
 use crate::{
     ddl::{
         command_report::{DroppedObjects, ExecutedCommand},
         drop::Request,
-        event_trigger, rewrite_reason,
+        event_trigger,
     },
     plan::PlanKind,
     statement::split_points,
@@ -42,12 +43,12 @@ use crate::{
 pub(super) struct CommandFrame {
     tag: &'static str,
     /// The event whose triggers are running; `None` while the command itself runs.
-    event: Option<DdlEvent>,
+    pub event: Option<DdlEvent>,
     /// The command once it has run. For CREATE SCHEMA, the statements within it follow.
     executed: Vec<ExecutedCommand>,
     dropped: Option<DroppedObjects>,
-    /// The oid of the table that is about to be rewritten, and the reasons.
-    rewrite: (u32, i32),
+    /// The command's events `table_rewrite`.
+    pub rewrites: RewriteEvents,
 }
 
 /// Returns the error for a function that is called outside of `place` (39P03).
@@ -125,18 +126,20 @@ impl Session {
         self.admit_write(tag, false)?;
         self.fire_event(DdlEvent::CommandStart).await?;
         if is_apart {
+            Box::pin(self.check_concurrent_command(parsed, tag)).await?;
             self.commit().await?;
         }
         let is_watched =
             |session: &Session, event: DdlEvent| !event_trigger::functions(&session.snapshot(), event, tag).is_empty();
         if is_watched(self, DdlEvent::TableRewrite) {
-            self.fire_table_rewrites(parsed).await?;
+            Box::pin(self.begin_rewrites(parsed)).await?;
         }
         let named = match is_watched(self, DdlEvent::SqlDrop) {
             true => Some(self.objects_to_drop(parsed, command).await?),
             false => None,
         };
         let (done, executed) = self.run_and_record(portal, (parsed, command), is_apart).await?;
+        self.fire_remaining_rewrites()?;
         let frame = self.command_frame()?;
         frame.dropped = named.map(|named| executed.dropped(named)).filter(|dropped| !dropped.is_empty());
         frame.executed.insert(0, executed);
@@ -159,6 +162,7 @@ impl Session {
     ) -> SqlResult<(RunningStatement, ExecutedCommand)> {
         let (before, earlier) = (self.snapshot(), self.notices.len());
         let done = self.run_command(portal, single).await;
+        self.drop_repeated_notices(earlier);
         self.order_notices(earlier);
         let (done, mut written) = (done?, Vec::new());
         if single {
@@ -189,25 +193,49 @@ impl Session {
         Ok(Request::read(&self.snapshot(), parsed.text()).map(|request| request.named).unwrap_or_default())
     }
 
-    async fn fire_table_rewrites(&mut self, parsed: &ParsedStatement) -> SqlResult<()> {
-        let Ok(Some(Utility::Ddl(ddl))) = Utility::of(parsed, &self.backend.database.name) else { return Ok(()) };
-        let Ddl::AlterTable(alter) = &*ddl else { return Ok(()) };
-        self.begin_change(SchemaStatement::Ddl(&ddl, parsed.text())).await?;
-        let rewrites = rewrite_reason::of(&self.snapshot(), alter, &self.facts(), &self.settings.format.time_zone);
-        for rewrite in rewrites {
-            self.command_frame()?.rewrite = rewrite;
-            self.fire_event(DdlEvent::TableRewrite).await?;
+    /// Checks a command with CONCURRENTLY before the writes of its start triggers are committed, so that a refusal
+    /// undoes them. Like PostgreSQL, fails with 0A000 if DROP INDEX would have to commit any.
+    async fn check_concurrent_command(&mut self, parsed: &ParsedStatement, tag: &'static str) -> SqlResult<()> {
+        let has_xid = self.backend.xid() != 0;
+        let open = self.open(false)?;
+        let has_written = |txn: &kv::Txn| txn.write_count() > 0 || txn.lock_place() != kv::LockPlace::default();
+        if !has_xid && open.pending.is_none() && !open.txn.as_ref().is_some_and(has_written) {
+            return Ok(());
         }
-        Ok(())
+        if parsed.dropping().is_some() {
+            let dry_run = self.dry_run(SchemaStatement::Define(parsed.text(), tag)).await?;
+            if dry_run.changes.put.iter().all(|table| table.is_temporary()) {
+                return Ok(());
+            }
+            let message = "DROP INDEX CONCURRENTLY must be first action in transaction";
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        let Ok(Some(Utility::Ddl(ddl))) = Utility::of(parsed, &self.backend.database.name) else { return Ok(()) };
+        let ddl = match *ddl {
+            // A concurrent build publishes its index at once. On a partitioned table it is refused before that.
+            Ddl::CreateIndex(create) => {
+                let catalog = self.snapshot();
+                let concurrently = catalog.relation(&create.table).is_ok_and(|own| own.family.partitioned_by.is_some());
+                Ddl::CreateIndex(CreateIndex { concurrently, ..create })
+            }
+            detach @ Ddl::AlterTable(_) => detach,
+            _ => return Ok(()),
+        };
+        self.dry_run(SchemaStatement::Ddl(&ddl, parsed.text())).await.map(drop)
     }
 
-    fn command_frame(&mut self) -> SqlResult<&mut CommandFrame> {
+    pub(super) fn command_frame(&mut self) -> SqlResult<&mut CommandFrame> {
         self.transaction.routines.ddl_commands.last_mut().ok_or_else(|| SqlError::internal("no DDL command runs"))
     }
 
     /// Calls the triggers of an event of the innermost running command.
     async fn fire_event(&mut self, event: DdlEvent) -> SqlResult<()> {
         thread::enter().await?;
+        self.call_triggers(event)
+    }
+
+    /// Like [`Self::fire_event`], for a caller that runs on the session's thread.
+    pub(super) fn call_triggers(&mut self, event: DdlEvent) -> SqlResult<()> {
         let frame = self.command_frame()?;
         frame.event = Some(event);
         let (tag, catalog) = (frame.tag, self.snapshot());
@@ -242,7 +270,7 @@ impl Session {
     /// Implements `pg_event_trigger_table_rewrite_oid` and `pg_event_trigger_table_rewrite_reason`.
     pub(super) fn table_rewrite(&self, name: &str) -> SqlResult<Datum> {
         let frame = self.firing_command(Some(DdlEvent::TableRewrite));
-        let (table, reasons) = frame.ok_or_else(|| misplaced(name, "a table_rewrite"))?.rewrite;
+        let (table, reasons) = frame.ok_or_else(|| misplaced(name, "a table_rewrite"))?.rewrites.current;
         Ok(if name.ends_with("oid") { Datum::Oid(table) } else { Datum::Int4(reasons) })
     }
 }

@@ -36,6 +36,15 @@ impl SessionHost<'_> {
         Arc::clone(self.calls.catalog.borrow_mut().get_or_insert_with(|| self.session.borrow().snapshot()))
     }
 
+    /// Returns the catalog that built-in functions describe ([`Session::described_catalog`]).
+    pub(super) fn described_catalog(&self) -> Arc<CatalogSnapshot> {
+        let catalog = self.function_catalog();
+        match self.session.try_borrow() {
+            Ok(session) => session.described_catalog(catalog),
+            Err(_) => catalog,
+        }
+    }
+
     /// Runs `work`, which may change the session, on behalf of a function. Details that the user may not see are
     /// removed from the error, because the function can catch and read it.
     pub(super) fn request<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
@@ -79,7 +88,7 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn authority(&self) -> Option<Arc<dyn Authority>> {
-        Some(self.function_catalog())
+        Some(self.described_catalog())
     }
 
     fn transaction_start(&self) -> Option<i64> {
@@ -200,7 +209,7 @@ impl pg::Host for SessionHost<'_> {
         };
         let arguments: Vec<Datum> =
             arguments.iter().zip(types).map(datum).collect::<Result<_, _>>().map_err(outside)?;
-        let value = match functions::call(name, &self.function_catalog(), &arguments) {
+        let value = match functions::call(name, &self.described_catalog(), &arguments) {
             Some(value) => value.map_err(outside)?,
             None => self.request(|session| self.guard.block_on(session.call(name, &arguments))?)?,
         };

@@ -99,7 +99,11 @@ impl Backend for SessionHost<'_> {
         {
             return Ok(Arc::new(rows));
         }
-        let (snapshot, facts) = (session.snapshot(), session.shared_facts());
+        let (mut snapshot, facts) = (session.snapshot(), session.shared_facts());
+        // A sample of rows can be decoded only with the descriptor that fits the stored rows.
+        if !crate::system_rows::reads_samples(scan) {
+            snapshot = session.described_catalog(snapshot);
+        }
         if matches!(&scan.relation, SystemRelation::Table { name, .. } if name == "pg_shdepend") {
             let others = snapshot.databases().filter(|other| other.id != session.backend.database.id);
             let mut databases = vec![Arc::clone(&snapshot)];

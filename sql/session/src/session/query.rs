@@ -232,6 +232,7 @@ impl Session {
         let mut query = Arc::clone(query);
         let plan = options.plan.take().map_or_else(|| self.plan_and_lock(&mut query, &parameters, &options), Ok)?;
         self.admit_query(&query)?;
+        self.check_use_during_rewrite(&query, &plan.plan)?;
         query.check_populated()?;
         let (reader, filling) = self.guard().block_on(async {
             let (mut reader, filling) = match options.reader.take() {

@@ -16,7 +16,7 @@ use super::host::SessionHost;
 impl SessionHost<'_> {
     /// Returns the fields of the records that the function `name` returns.
     pub(super) fn records(&self, name: &str, arguments: &[Value]) -> SqlResult<Rows> {
-        let catalog = self.function_catalog();
+        let catalog = self.described_catalog();
         let identity = || {
             let address = object_address::address_in(arguments);
             let (kind, found) = object_address::identify(&catalog, address)?;

@@ -30,6 +30,12 @@ pub async fn pg_shdepend(databases: &[Arc<CatalogSnapshot>], txn: &kv::Txn) -> S
     Ok(Arc::new(rows))
 }
 
+/// Returns true if `scan` reads statistics that are computed from the stored samples of tables.
+pub fn reads_samples(scan: &SystemScan) -> bool {
+    let SystemRelation::Table { name, .. } = &scan.relation else { return false };
+    matches!(name.as_str(), "pg_stats" | "pg_statistic") || statistics_objects::NAMES.contains(&name.as_str())
+}
+
 /// Returns all rows of the system table, system view or sequence that `scan` reads. Fails with 0A000 for a system table
 /// that FlareDB does not implement.
 pub async fn of_scan(
