@@ -162,6 +162,11 @@ impl TableDescriptor {
         self.columns.iter().any(|column| self.shows_missing_value(column))
     }
 
+    /// Records a rewrite of the table in PostgreSQL's terms, after which no column has `atthasmissing`.
+    pub fn hide_missing_values(&mut self) {
+        self.annotate(AnnotationKind::LastRewrite, WHOLE, Some(self.next_column_id.to_string()));
+    }
+
     /// Returns the statistics target of the column at position `at` of the index with this oid; -1 for the default.
     pub fn index_statistics_target(&self, index: u32, at: usize) -> i32 {
         let target = self.annotations(AnnotationKind::IndexStatistics, index).nth(at);

@@ -140,8 +140,6 @@ pub enum Hint {
     Compression(String, Option<String>),
     /// SET (…) or RESET (…) of a column's options, such as `n_distinct`.
     ColumnParameters(String, Vec<Parameter>),
-    /// The effect of VACUUM FULL and CLUSTER on a table's definition: its columns lose `atthasmissing`.
-    Rewrite,
     /// A subcommand that asks for what every table has already, such as SET TABLESPACE pg_default.
     Nothing,
 }

@@ -145,39 +145,13 @@ pub async fn run(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterTab
     };
     check_class(alter, &found)?;
     match table(&pending.catalog, alter).filter(|_| found.class != Class::Index).cloned() {
-        Some(table) => {
-            let before = Arc::clone(&pending.catalog);
-            let notices = run_on(place, pending, (&table, alter.only), &alter.actions).await?;
-            end_missing_values(place, pending, (&*before, table.id), alter).map(|()| notices)
-        }
+        Some(table) => run_on(place, pending, (&table, alter.only), &alter.actions).await,
         None => alter
             .actions
             .iter()
             .try_for_each(|action| change_other(pending, alter, &found, action))
             .map(|()| Vec::new()),
     }
-}
-
-/// Ends `atthasmissing` in the tables that PostgreSQL rewrites for this statement on the table `id`. `before` is the
-/// catalog before the statement.
-fn end_missing_values(
-    place: DdlScope<'_>,
-    pending: &mut PendingDdl,
-    (before, id): (&CatalogSnapshot, u32),
-    alter: &AlterTable,
-) -> SqlResult<()> {
-    let catalog = Arc::clone(&pending.catalog);
-    let members = Vec::from_iter(catalog.descendants(id).into_iter().filter(|member| member.shows_missing_values()));
-    if members.is_empty() {
-        return Ok(());
-    }
-    let rewritten = super::rewrite_reason::of(before, alter, place.facts, &place.transaction.settings.time_zone);
-    for member in members.into_iter().filter(|own| rewritten.iter().any(|(oid, _)| *oid == own.address().oid)) {
-        let mut new = foreign_key::next(member);
-        hint::alter(&mut new, &member.name, &Hint::Rewrite)?;
-        pending.put(Arc::new(new));
-    }
-    Ok(())
 }
 
 /// Runs an ALTER TABLE subcommand on an index or a sequence.
@@ -221,7 +195,7 @@ pub(super) async fn run_on(
     let DdlScope { gateway, transaction, facts } = place;
     let altering = &AlterScope { gateway, transaction, facts, only, conversions: Conversions::default() };
     let actions = &without_superseded(&pending.catalog, table, actions)?;
-    let converted = read_by_using(table, actions);
+    let (before, converted) = (Arc::clone(&pending.catalog), read_by_using(table, actions));
     let (mut passes, mut notices) = (BTreeMap::<Pass, VecDeque<AlterAction>>::new(), Vec::new());
     for action in actions {
         passes.entry(Pass::of(action, table, &converted)).or_default().push_back(action.clone());
@@ -259,7 +233,31 @@ pub(super) async fn run_on(
                 .await?;
         }
     }
+    hide_missing_values(place, pending, &before, (table, only), actions);
     Ok(notices)
+}
+
+/// Ends `atthasmissing` in the tables that PostgreSQL rewrites for these subcommands, which found the catalog `before`.
+fn hide_missing_values(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    before: &CatalogSnapshot,
+    (table, only): (&Table, bool),
+    actions: &[AlterAction],
+) {
+    let catalog = Arc::clone(&pending.catalog);
+    let mut members = catalog.descendants(table.id);
+    members.retain(|member| member.shows_missing_values());
+    if members.is_empty() {
+        return;
+    }
+    let zone = &place.transaction.settings.time_zone;
+    let rewritten = super::rewrite_reason::of(before, (table, only), actions, place.facts, zone);
+    for member in members.into_iter().filter(|own| rewritten.iter().any(|(oid, _)| *oid == own.address().oid)) {
+        let mut new = foreign_key::next(member);
+        new.hide_missing_values();
+        pending.put(Arc::new(new));
+    }
 }
 
 /// Fails with 0A000 for a subcommand that names a system column or an internal trigger.

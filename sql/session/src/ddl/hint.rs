@@ -299,7 +299,6 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
             (AnnotationKind::ReplicaIdentity, WHOLE, Some(name.as_ref().map_or(Ok(letter.to_string()), index)?))
         }
         Hint::Unlogged(said) => (AnnotationKind::Unlogged, WHOLE, said.then(String::new)),
-        Hint::Rewrite => (AnnotationKind::LastRewrite, WHOLE, Some(table.next_column_id.to_string())),
         Hint::Compression(name, method) => {
             let at = table.place_of(name)?;
             return set_compression(table, at, method.clone());

@@ -20,7 +20,7 @@ use pg::ddl::{AlterAction, ColumnAction};
 
 use super::{
     PendingDdl, alter, comment, expression_index, index, object,
-    partition::DdlScope,
+    partition::{DdlScope, check_keys},
     partition_index::{add_link, change, copy, current, described, name_of_copy, set_incomplete},
 };
 
@@ -124,7 +124,7 @@ fn release(
         new.annotate(AnnotationKind::IndexStatistics, oid, None);
         new.annotate(AnnotationKind::InheritedIndex, own, table.stored_index_links().map(|_| String::new()));
         // As after DROP INDEX, the replica identity stays USING INDEX, without an index.
-        for (kind, none) in [(AnnotationKind::Cluster, None), (AnnotationKind::ReplicaIdentity, Some(0.to_string()))] {
+        for (kind, none) in [(AnnotationKind::Cluster, None), (AnnotationKind::ReplicaIdentity, Some("0".to_owned()))] {
             if table.annotation(kind, WHOLE) == Some(oid.to_string().as_str()) {
                 new.annotate(kind, WHOLE, none);
             }
@@ -151,6 +151,7 @@ fn renew<'a>(
                 Some(own) => own,
                 None => {
                     let own = Box::pin(copy(place, pending, &table, &parent, above)).await?;
+                    check_keys(pending, id)?;
                     let table = current(pending, id)?;
                     add_link(pending, &table, IndexLink { own, above }, true);
                     own

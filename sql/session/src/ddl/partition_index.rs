@@ -246,7 +246,8 @@ pub(super) fn name_of_copy(
     }
     let label = if parent.is_key_index(above) { "key" } else { "idx" };
     let (columns, label) = if original.primary { (String::new(), "pkey") } else { (parts.join("_"), label) };
-    Some(catalog.free_name(&table.schema, [&table.name, &columns], label, &[]))
+    let taken = if parent.is_key_index(above) { constraint::names_of(table) } else { Vec::new() };
+    Some(catalog.free_name(&table.schema, [&table.name, &columns], label, &taken))
 }
 
 /// Creates on `table` a copy of the index `above` of `parent`, with its constraint. Returns the copy's id.

@@ -85,7 +85,7 @@ pub async fn of_scan(
     let table = system::table(snapshot, schema, name)?;
     let table = table.ok_or_else(|| SqlError::unsupported(format!("{schema}.{name}")))?;
     if name == "pg_attribute" && scan.columns.iter().any(|(_, column)| column == "attmissingval") {
-        return missing_values::fill(table, snapshot);
+        return missing_values::fill(table, snapshot, facts);
     }
     if name == "pg_description" {
         return Ok(large_objects::with_comments(&table, &objects()).await?.map_or(table, Arc::new));

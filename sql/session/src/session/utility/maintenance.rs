@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot, Table,
+    CatalogSnapshot, Table, TableDescriptor,
     access::{Class, Securable},
     annotation::{AnnotationKind, WHOLE},
     error::{Severity, SqlError, SqlResult, SqlState},
@@ -102,13 +102,8 @@ impl Session {
         if table.family.partitioned_by.is_some() {
             return crate::ddl::hint::check_clusterable(table, index);
         }
-        self.store_hint(table, Hint::Cluster(Some(index.to_owned()))).await
-    }
-
-    /// Changes a table's definition as part of CLUSTER or VACUUM FULL.
-    async fn store_hint(&mut self, table: &Table, hint: Hint) -> SqlResult<()> {
         let name = pg::ddl::RelationName::qualified(&table.schema, &table.name);
-        let actions = vec![AlterAction::Hint(hint)];
+        let actions = vec![AlterAction::Hint(Hint::Cluster(Some(index.to_owned())))];
         let alter = Ddl::AlterTable(AlterTable { class: Class::Table, name, if_exists: false, only: false, actions });
         self.open(false)?;
         self.schema_change(SchemaStatement::Ddl(&alter, CLUSTER), false).await.map(drop)
@@ -153,13 +148,10 @@ impl Session {
         self.catalog.held().await?;
         let locked = if self.is_own(table.id) { Ok(()) } else { self.lock_id((table.id, name), mode, &ask).await };
         self.rebase();
-        let now = self.snapshot().by_id(table.id).cloned();
-        let exists = now.is_some();
-        if let Some(now) = now.filter(|now| rewrites && locked.is_ok() && now.shows_missing_values())
-            && catalog.check_owner(&Securable::table(&now)).is_ok()
-        {
-            self.store_hint(&now, Hint::Rewrite).await?;
+        if rewrites && locked.is_ok() && self.snapshot().by_id(table.id).is_some_and(|now| now.shows_missing_values()) {
+            self.change_descriptor(table.id, TableDescriptor::hide_missing_values)?;
         }
+        let exists = self.snapshot().by_id(table.id).is_some();
         let (state, reason) = match locked {
             Err(error) if !ask.wait && error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => {
                 (SqlState::LOCK_NOT_AVAILABLE, "lock not available")
@@ -186,10 +178,15 @@ impl Session {
         if !table.family.children.is_empty() || table.annotation(AnnotationKind::FormerChild, WHOLE).is_none() {
             return Ok(());
         }
+        self.change_descriptor(id, |new| new.annotate(AnnotationKind::FormerChild, WHOLE, None))
+    }
+
+    /// Changes the descriptor of a table that the transaction has locked.
+    fn change_descriptor(&mut self, id: u32, change: impl FnOnce(&mut TableDescriptor)) -> SqlResult<()> {
         let base = self.catalog.of(self.backend.database.id);
         let mut pending = self.open(false)?.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
         let Some(mut new) = pending.catalog.by_id(id).map(|table| foreign_key::next(table)) else { return Ok(()) };
-        new.annotate(AnnotationKind::FormerChild, WHOLE, None);
+        change(&mut new);
         pending.put(Arc::new(new));
         self.keep_changes(pending)
     }
