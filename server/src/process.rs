@@ -209,7 +209,7 @@ impl Server {
             spawn: Arc::new(self.tasks.clone()),
             columnar: Some(Arc::new(self.engines.0.clone())),
             spill: self.engines.1.clone(),
-            background: background::runtime(session::THREAD_STACK_BYTES).ok(),
+            background: background::runtime(session::FUNCTION_THREAD_STACK_BYTES).ok(),
         });
         while let Err(error) = gateway.start().await {
             tracing::info!(%error, "the catalog cannot be loaded yet");
@@ -296,7 +296,8 @@ impl Server {
 /// the spill space of the first.
 fn query_engines(settings: &NodeSettings, data_dir: &DataDir) -> anyhow::Result<(columnar::Engine, SpillSpace)> {
     static SPACE: OnceLock<SpillSpace> = OnceLock::new();
-    let background = background::runtime(session::THREAD_STACK_BYTES).context("starting background threads")?;
+    let background =
+        background::runtime(session::FUNCTION_THREAD_STACK_BYTES).context("starting background threads")?;
     let bulk = background::bulk_runtime(session::THREAD_STACK_BYTES).context("starting threads for bulk work")?;
     let folder = Some(data_dir.spill()?);
     let limits = Limits { folder, foreground: Some(bulk), background: Some(background), ..Limits::default() };

@@ -58,4 +58,4 @@ pub use session::FunctionCall;
 pub use session::{
     CopyFormat, LocalSession, RowBatch, RowShape, Session, StatementDescription, Step, TransactionStatus,
 };
-pub use statement::parse::THREAD_STACK_BYTES;
+pub use statement::parse::{FUNCTION_THREAD_STACK_BYTES, THREAD_STACK_BYTES};

@@ -20,6 +20,8 @@ pub enum AnnotationKind {
     Statistics = 4,
     /// The `attstattarget` of each column of an index, comma-separated. The annotation's `part` is the index's oid.
     IndexStatistics = 57,
+    /// The version of the table in which ALTER COLUMN TYPE last named a column. That voids the column's statistics.
+    TypeChange = 58,
     /// A column's `attstorage`.
     Storage = 5,
     /// A column's `attcollation`, if it is not that of its built-in type.

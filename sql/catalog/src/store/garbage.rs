@@ -177,7 +177,7 @@ async fn delete_notes(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
     for garbage in batch {
         txn.delete(garbage.note())?;
         if let Garbage::Storage(storage_id) = *garbage {
-            for index in [crate::store::SUMMARIES, crate::store::SAMPLES] {
+            for index in [crate::store::SUMMARIES, crate::store::SAMPLES, crate::store::COLUMN_STATISTICS] {
                 txn.delete(crate::store::statistics_key(index, storage_id))?;
             }
         }

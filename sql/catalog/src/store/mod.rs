@@ -456,9 +456,11 @@ pub const SUMMARIES: u32 = 0;
 pub const SAMPLES: u32 = 1;
 /// The index id under which the data of statistics objects is stored in [`STATISTICS`], by the objects' ids.
 pub const OBJECT_STATISTICS: u32 = 2;
+/// The index id under which the distributions of tables' columns are stored in [`STATISTICS`], by storage id.
+pub const COLUMN_STATISTICS: u32 = 3;
 
-/// Returns the key of a table's stored statistics. `index` is `SUMMARIES` for the summary, or `SAMPLES` for the row
-/// sample, and `id` is the table's storage id. With `OBJECT_STATISTICS`, it is the id of a statistics object.
+/// Returns the key of a table's stored statistics. `index` is `SUMMARIES`, `SAMPLES` or `COLUMN_STATISTICS`,
+/// and `id` is the table's storage id. With `OBJECT_STATISTICS`, it is the id of a statistics object.
 pub fn statistics_key(index: u32, id: u32) -> Bytes {
     [&proto::keyspace::index_prefix(proto::keyspace::SQL_KEYSPACE, STATISTICS, index)[..], &id.to_be_bytes()]
         .concat()

@@ -5,7 +5,7 @@ use rupg_types::{Array, Range, Value, oid};
 
 use crate::{
     Runtime,
-    compat::lsn_output,
+    compat::{any_array, lsn_output},
     eval::{self, function::LARGE_VALUE_BYTES},
 };
 
@@ -39,7 +39,15 @@ enum Items {
     },
 }
 
-fn append_json(of: u32, value: &Value, is_key: bool, runtime: &Runtime<'_>, text: &mut String) -> Result<()> {
+/// Appends the JSON form of a value of the type `of` to `text`. With `is_key`, that is a string.
+pub(super) fn append_json(
+    of: u32,
+    value: &Value,
+    is_key: bool,
+    runtime: &Runtime<'_>,
+    text: &mut String,
+) -> Result<()> {
+    let value = &*any_array::for_json(of, value);
     let (of, value) = lsn_output::printable(of, value);
     rupg_func::json_value(of, &value, is_key, runtime, text)
 }

@@ -9,6 +9,7 @@ mod ordered_set;
 mod state;
 mod sum;
 mod transition;
+mod value_list;
 
 use rupg_analyze::{Aggref, Expr, ExprKind};
 use rupg_common::{Error, Result};
@@ -21,6 +22,7 @@ use crate::{
 };
 pub use state::Accumulator;
 use state::State;
+pub use value_list::value_list;
 
 /// A call of an aggregate function in a plan.
 #[derive(Clone, Debug, PartialEq)]

@@ -1,12 +1,19 @@
 //! Values of the type `anyarray`, which `pg_statistic` has. rupg's arrays do not know the type of their elements, so
 //! such a value is a row whose only field is the array with its real type.
+//!
+//! An array of arrays has no such type, and a statement may not know a user's type. So for those elements, the row has
+//! two fields: their texts as a `text[]`, and their JSON forms as a `json[]`.
+
+use std::borrow::Cow;
 
 use rupg_common::Error;
-use rupg_sql::nodes::Node;
+use rupg_sql::nodes::{FuncCall, Node};
 use rupg_types::{Record, Value, oid};
 
+use super::source::scope::Scope;
 use crate::parse::{
     parsed::{not_yet, parse},
+    tokens::{Edits, Tokens},
     walk::each_node,
 };
 
@@ -27,6 +34,54 @@ pub(crate) fn wrap(of: u32, array: Value) -> Value {
     Value::Record(Box::new(Record::new(vec![of], vec![array])))
 }
 
+/// Returns the `anyarray` whose elements have these texts and these JSON forms.
+pub(crate) fn wrap_forms(texts: Value, documents: Value) -> Value {
+    Value::Record(Box::new(Record::new(vec![oid::TEXT_ARRAY, oid::JSON_ARRAY], vec![texts, documents])))
+}
+
+/// Returns whether a value of the type `of` is or contains a result of [`wrap_forms`].
+fn has_forms(of: u32, value: &Value) -> bool {
+    match value {
+        Value::Record(row) if of == oid::ANYARRAY => row.values.len() > 1,
+        Value::Record(row) => row.types.iter().zip(&row.values).any(|(of, field)| has_forms(*of, field)),
+        Value::Array(array) => {
+            let mut rows = array.values.iter().flatten().take_while(|item| matches!(item, Value::Record(_)));
+            rows.any(|row| has_forms(oid::RECORD, row))
+        }
+        _ => false,
+    }
+}
+
+fn drop_texts(of: u32, value: &mut Value) {
+    match value {
+        Value::Record(row) if of == oid::ANYARRAY && row.values.len() > 1 => {
+            row.types.remove(0);
+            row.values.remove(0);
+        }
+        Value::Record(row) => row.types.iter().zip(&mut row.values).for_each(|(of, field)| drop_texts(*of, field)),
+        Value::Array(array) => array.values.iter_mut().flatten().for_each(|item| drop_texts(oid::RECORD, item)),
+        _ => {}
+    }
+}
+
+/// Returns a value in which each result of [`wrap_forms`] holds only its JSON forms.
+pub(crate) fn for_json(of: u32, value: &Value) -> Cow<'_, Value> {
+    let mut value = Cow::Borrowed(value);
+    if has_forms(of, &value) {
+        drop_texts(of, value.to_mut());
+    }
+    value
+}
+
+/// Applies [`for_json`] to the arguments of a function, if the type of its `result` is `json` or `jsonb`.
+pub(crate) fn arguments_for<'a>(result: u32, types: &[u32], arguments: &'a [Value]) -> Cow<'a, [Value]> {
+    let typed = || types.iter().zip(arguments);
+    if matches!(result, oid::JSON | oid::JSONB) && typed().any(|(of, value)| has_forms(*of, value)) {
+        return Cow::Owned(typed().map(|(of, value)| for_json(*of, value).into_owned()).collect());
+    }
+    Cow::Borrowed(arguments)
+}
+
 /// Returns the array in an `anyarray`, with its real type. Returns any other value as it is.
 pub(crate) fn unwrapped(of: u32, value: &Value) -> (u32, &Value) {
     match value {
@@ -36,6 +91,25 @@ pub(crate) fn unwrapped(of: u32, value: &Value) -> (u32, &Value) {
     .unwrap_or((of, value))
 }
 
+/// Returns whether a call names one of [`FUNCTIONS`].
+pub(crate) fn takes_any_array(call: &FuncCall) -> bool {
+    matches!(call.funcname.last(), Some(Some(Node::String(name))) if FUNCTIONS.contains(&&**name))
+}
+
+/// Like [`cast_arguments`] for one call in the text of a definition, which the rupg library analyses by itself.
+pub(crate) fn correct(call: &FuncCall, scope: &Scope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) {
+    if takes_any_array(call)
+        && let Some(Some(array)) = call.args.first()
+        && scope.type_of(array) == Some(oid::ANYARRAY)
+        && let Some(name) = tokens.at(call.location)
+        && let Some(open) = (name..name + 2 * call.funcname.len()).find(|at| tokens.word(*at) == "(")
+    {
+        edits.append(tokens, open, "(".to_owned());
+        let casts = ")::pg_catalog.text::pg_catalog.text[]";
+        edits.append(tokens, tokens.until(open + 1, &[","]) - 1, casts.to_owned());
+    }
+}
+
 /// If `error` says that a function cannot take an `anyarray`, converts the array of each call of [`FUNCTIONS`] to
 /// `text[]`. Returns whether that has changed the statement.
 pub(crate) fn cast_arguments(statement: &mut Node, error: &Error) -> bool {
@@ -43,7 +117,7 @@ pub(crate) fn cast_arguments(statement: &mut Node, error: &Error) -> bool {
     if refusal(error).as_ref().unwrap_or(error).message() == not_yet(UNSUPPORTED).message() {
         each_node(statement, &mut |node| {
             if let Node::FuncCall(call) = node
-                && matches!(call.funcname.last(), Some(Some(Node::String(name))) if FUNCTIONS.contains(&&**name))
+                && takes_any_array(call)
                 && let Some(Some(array)) = call.args.first_mut()
                 && !matches!(array, Node::TypeCast(_))
                 && let Some(cast) = as_texts(array)

@@ -78,6 +78,7 @@ fn substitute(type_oid: u32, value: &mut Value) -> u32 {
         }
         Value::Record(row) if of == oid::ANYARRAY => {
             let of = row.types.first().copied().unwrap_or(oid::TEXT_ARRAY);
+            row.values.truncate(1);
             *value = row.values.pop().unwrap_or(Value::Null);
             return substitute(of, value);
         }

@@ -15,7 +15,7 @@ use rupg_types::{Record, Value};
 use super::{RowEnvironment, Scalar, container, fast_path, fast_path::FastPath};
 use crate::{
     Runtime,
-    compat::{lsn_output, pg15},
+    compat::{any_array, lsn_output, pg15},
     functions::{collations, overrides},
     parse::parsed::not_yet,
     runtime::ValueStream,
@@ -231,6 +231,7 @@ impl Function {
     /// none.
     fn call_with_lsn(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Option<Result<Value>> {
         runtime.activate();
+        let arguments = &*any_array::arguments_for(self.result, &self.types, arguments);
         let (types, arguments) = lsn_output::printable_arguments(&self.types, arguments)?;
         Some(NativeCode::of(self.row).kernel?(&Call { args: &types, ..self.frame(runtime) }, &arguments))
     }

@@ -1,11 +1,8 @@
 //! The values in the system tables about the planner's statistics, and the function `pg_mcv_list_items`.
 
-use rupg_catalog::FIRST_NORMAL_OID;
 use rupg_common::{Error, Result};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Array, Record, Recv, Value, oid};
-
-use crate::compat::any_array;
 
 /// The `pg_proc.oid` of `pg_mcv_list_items`.
 pub(crate) const MCV_LIST_ITEMS: u32 = 3427;
@@ -65,22 +62,6 @@ fn float(bytes: &mut Recv<'_>) -> Result<Value> {
 pub fn numbers_by_columns(entries: impl Iterator<Item = (String, String)>) -> Value {
     let entries = Vec::from_iter(entries.map(|(key, number)| format!("\"{key}\": {number}")));
     if entries.is_empty() { Value::Null } else { Value::Bytea(format!("{{{}}}", entries.join(", ")).into_bytes()) }
-}
-
-/// Returns the `anyarray` with these values of the type `of`, or NULL if there are none. Arrays, and the values of a
-/// user's type, are listed by the texts that `output` gives.
-pub fn value_list(of: u32, values: Vec<Value>, output: impl Fn(&Value) -> Result<Option<String>>) -> Result<Value> {
-    let array_type =
-        builtin::type_by_oid(of).map(|row| row.array).filter(|array| (1..FIRST_NORMAL_OID).contains(array));
-    let element = |value: Value| match array_type {
-        Some(_) => Ok(Some(value)),
-        None => output(&value).map(|text| text.map(Value::Text)),
-    };
-    let values = values.into_iter().map(element).collect::<Result<Vec<_>>>()?;
-    if values.is_empty() {
-        return Ok(Value::Null);
-    }
-    Ok(any_array::wrap(array_type.unwrap_or(oid::TEXT_ARRAY), Value::Array(Box::new(Array::one(values)))))
 }
 
 /// Returns a row value whose fields have these types and values.

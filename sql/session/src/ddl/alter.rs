@@ -346,7 +346,10 @@ impl AlterScope<'_> {
             )
             .with_detail(format!("Column \"{}\" is a generated column.", column.name)));
         }
+        let mut new = foreign_key::next(table);
+        new.annotate(AnnotationKind::TypeChange, column.id, Some(new.version.to_string()));
         if from == to && using.is_none() && collate.is_none() && table.declared_collation(column).is_none() {
+            pending.put(Arc::new(new));
             return Ok(());
         }
         if let Some(drawn) = column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id)).cloned() {
@@ -354,7 +357,6 @@ impl AlterScope<'_> {
             let options = SequenceOptions { type_name: Some(type_name::of(to)), ..SequenceOptions::default() };
             super::sequence::set_options(self.gateway, pending, &drawn, &options).await?;
         }
-        let mut new = foreign_key::next(table);
         if from.pg_type != to.pg_type {
             super::expressions::keep_constants(&pending.catalog, &mut new, at, to.pg_type.oid())?;
         }

@@ -125,6 +125,7 @@ pub async fn rewrite(
         Copier::new((gateway, &transaction.backend), old, rewrite, transaction.settings.clone(), transaction.evaluator);
     let copied = async {
         copier.copy(&reader).await?;
+        gateway.statistics().follow_rewrite(old, &copier.target.table).await?;
         if let Some(lock) = &transaction.late_lock {
             copier.follow(reader, lock).await?;
         }

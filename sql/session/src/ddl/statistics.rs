@@ -1,11 +1,17 @@
-//! Keeps statistics objects in step with their tables. Pure logic, without I/O.
+//! Keeps statistics and statistics objects in step with their tables. Pure logic, without I/O.
 
 use std::sync::Arc;
 
-use catalog::{CatalogSnapshot, analyzer_catalog, error::SqlResult, object::ObjectDescriptor};
+use catalog::{CatalogSnapshot, Table, analyzer_catalog, error::SqlResult, object::ObjectDescriptor};
 use table::statistics::object::{Definition, objects_of};
 
 use super::PendingDdl;
+
+/// Returns the old and the new storage id of each table that has got a new one since `before`.
+pub fn storage_moves(before: &CatalogSnapshot, pending: &PendingDdl) -> Vec<(u32, u32)> {
+    let ids = |table: &Table| Some((before.by_id(table.id)?.storage_id, table.storage_id));
+    pending.tables_since(before).filter_map(ids).filter(|(old, new)| old != new).collect()
+}
 
 /// Resets the target of each statistics object that reads a column whose type has changed since `before`. PostgreSQL
 /// creates such an object anew.

@@ -99,7 +99,8 @@ async fn settle(
     comment::settle(before, pending);
     ddl::statistics::settle(before, pending)?;
     publication::settle(before, pending)?;
-    Ok(())
+    let moves = ddl::statistics::storage_moves(before, pending);
+    table::statistics::column::copy(gateway.client(), &moves).await
 }
 
 impl Session {

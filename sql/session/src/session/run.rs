@@ -97,6 +97,7 @@ impl Session {
         self.backend.sequences.forget_ahead();
         self.transaction.was_ended_by_procedure = false;
         self.transaction.nextval_calls = 0;
+        self.transaction.routines.is_in_vacuum = false;
         self.transaction.routines.ddl_commands.clear();
         self.transaction.cumulative.begin_statement();
         self.deadline =

@@ -97,6 +97,7 @@ impl Session {
         let mut successor = foreign_key::next(table);
         successor.reset_storage(gateway.new_ids(1).await?);
         gateway.note_garbage(garbage::Garbage::Storage(successor.storage_id)).await?;
+        table::statistics::column::copy(gateway.client(), &[(table.storage_id, successor.storage_id)]).await?;
         Ok(Some(StagedTable { gateway, table: Arc::clone(table), successor: Arc::new(successor), is_taken: false }))
     }
 

@@ -180,6 +180,8 @@ pub(super) struct Transaction {
 pub(super) struct RoutineState {
     /// A counter for generating names for the unnamed cursors that functions open.
     pub unnamed_cursors: u64,
+    /// Whether VACUUM or ANALYZE is running, whose functions may not start another one.
+    pub is_in_vacuum: bool,
     /// The running DDL commands, outermost first, if the database has event triggers.
     pub ddl_commands: Vec<super::event_triggers::CommandFrame>,
 }

@@ -16,6 +16,8 @@ use super::{Command, as_of, copy, cursor, inner, operator_chains, precedence, ro
 /// The stack size for threads that run sessions. Parser, planner and expressions recurse as deep as a statement is
 /// nested, and the limits below are chosen to fit this stack in a debug build.
 pub const THREAD_STACK_BYTES: usize = 16 << 20;
+/// The stack size for threads that also run users' functions, which may call each other.
+pub const FUNCTION_THREAD_STACK_BYTES: usize = THREAD_STACK_BYTES + pg::CALL_STACK_BYTES;
 /// Deepest nesting of parentheses and subqueries that is parsed; deeper is 54001.
 pub const MAX_DEPTH: usize = 100;
 /// Longest statement, in bytes; the parser needs many times as much memory.

@@ -56,10 +56,10 @@ pub async fn of_scan(
         return Ok(Arc::new(cluster::fetch(view, txn.client(), snapshot).await?));
     }
     if (schema, name) == (PG_CATALOG, "pg_stats") {
-        return statistics::pg_stats(snapshot, txn.client()).await.map(Arc::new);
+        return statistics::pg_stats(snapshot, facts, txn.client()).await.map(Arc::new);
     }
     if (schema, name) == (PG_CATALOG, "pg_statistic") {
-        return statistics::pg_statistic(snapshot, txn.client()).await.map(Arc::new);
+        return statistics::pg_statistic(snapshot, facts, txn.client()).await.map(Arc::new);
     }
     if schema == PG_CATALOG && statistics_objects::NAMES.contains(&name) {
         return statistics_objects::rows(name, snapshot, facts, txn.client()).await.map(Arc::new);

@@ -1,30 +1,19 @@
 //! Builds `pg_statistic`, `pg_stats` and the size estimates in `pg_class` from the results of ANALYZE (PostgreSQL
-//! manual, 53.51 and 54.27). The lists of values are computed from the stored samples when they are read.
+//! manual, 53.51 and 54.27).
 
 use std::collections::BTreeMap;
 
 use catalog::{
     CatalogSnapshot, Table, acl,
-    annotation::AnnotationKind,
     error::SqlResult,
     system::{PG_CATALOG, indexes, oids, table::SystemTable},
-    types::{ColumnType, Datum, values},
+    types::PgType,
 };
-use pg::{Array, SessionSnapshot, Value, collation::Collator};
-use table::{
-    codec::TableCodec,
-    expression::{DEFAULT_SETTINGS, Expression},
-    statistics::{
-        self, ColumnSummary, TableStatistics,
-        distribution::{DEFAULT_TARGET, Distribution},
-        object::{average_width, column_target, ranked, without_order},
-    },
-};
+use pg::{Array, SessionSnapshot, Value};
+use table::statistics::{self, column::ColumnRecord, distribution::Distribution, elements::element_type};
 
 /// PostgreSQL's page size, which is the unit of `pg_class.relpages`.
 const PAGE_BYTES: u64 = 8192;
-/// The maximum number of rows that the samples of a table's descendants contribute to its inherited statistics.
-const MAX_INHERITED_ROWS: f64 = 30_000.0;
 
 /// Returns `pg_class` with `reltuples` and `relpages` filled in for the tables that ANALYZE has sampled.
 pub async fn with_sizes(
@@ -68,8 +57,15 @@ pub(super) struct ShownDistribution {
     frequencies: Value,
     bounds: Value,
     correlation: Option<f32>,
+    /// `most_common_elems`, `most_common_elem_freqs` and `elem_count_histogram`.
+    elements: [Value; 3],
     /// The oids of the type and the collation of the values.
     of: (u32, u32),
+}
+
+/// Decodes values of the type `of` from its binary format.
+fn decode(listed: &[Vec<u8>], of: u32, facts: &SessionSnapshot) -> pg::Result<Vec<Value>> {
+    listed.iter().map(|bytes| pg::io::receive(of, -1, bytes, facts)).collect()
 }
 
 impl ShownDistribution {
@@ -79,11 +75,19 @@ impl ShownDistribution {
         rows: f64,
         of: (u32, u32),
         value: &dyn Fn(u32) -> Value,
+        facts: &SessionSnapshot,
     ) -> SqlResult<Self> {
-        let facts = SessionSnapshot::default();
         let listed = |numbers: &[u32]| {
-            let values = numbers.iter().map(|number| value(*number)).collect();
-            pg::statistics::value_list(of.0, values, |value| pg::io::output(of.0, value, &facts))
+            pg::aggregate::value_list(of.0, numbers.iter().map(|number| value(*number)).collect(), facts)
+        };
+        let floats = |numbers: &[f32]| list(numbers.iter().copied().map(Value::Float4));
+        let elements = match (&distribution.elements, element_type(of.0)) {
+            (Some(own), Some(element)) => [
+                pg::aggregate::value_list(element, decode(&own.values, element, facts)?, facts)?,
+                floats(&own.frequencies),
+                floats(&own.count_histogram),
+            ],
+            _ => [Value::Null, Value::Null, Value::Null],
         };
         // As in PostgreSQL, if over 10% of the values are distinct, show that fraction negated instead of a count.
         let share = distribution.distinct / rows;
@@ -92,9 +96,10 @@ impl ShownDistribution {
         Ok(ShownDistribution {
             figures: [Value::Float4(null_share), Value::Int4(width), Value::Float4(distinct as f32)],
             common: listed(&distribution.common)?,
-            frequencies: list(distribution.frequencies.iter().copied().map(Value::Float4)),
+            frequencies: floats(&distribution.frequencies),
             bounds: listed(&distribution.bounds)?,
             correlation: distribution.correlation,
+            elements,
             of,
         })
     }
@@ -102,8 +107,7 @@ impl ShownDistribution {
     /// Returns the columns of `pg_stats` from `null_frac` on.
     pub fn view_columns(self) -> impl Iterator<Item = Value> {
         let correlation = self.correlation.map_or(Value::Null, Value::Float4);
-        let lists = [self.common, self.frequencies, self.bounds, correlation, Value::Null, Value::Null, Value::Null];
-        self.figures.into_iter().chain(lists)
+        self.figures.into_iter().chain([self.common, self.frequencies, self.bounds, correlation]).chain(self.elements)
     }
 
     /// Returns the row of `pg_statistic` for the column `number` of a relation.
@@ -111,13 +115,20 @@ impl ShownDistribution {
         const SLOTS: usize = 5;
         let (equal, less) = pg::statistics::comparison_operators(self.of.0);
         let correlation = list(self.correlation.into_iter().map(Value::Float4));
+        let element = element_type(self.of.0);
+        let equal_elements = element.map_or(0, |of| pg::statistics::comparison_operators(of).0);
+        let [elements, element_frequencies, count_histogram] = self.elements;
         let slots = [
             (1, equal, self.frequencies, self.common),
             (2, less, Value::Null, self.bounds),
             (3, less, correlation, Value::Null),
+            (4, equal_elements, element_frequencies, elements),
+            (5, equal_elements, count_histogram, Value::Null),
         ];
         let filled = slots.into_iter().filter(|(_, _, numbers, values)| !(numbers.is_null() && values.is_null()));
-        let collation = self.of.1;
+        // A `tsvector` has no collation, but its lexemes are texts.
+        let has_lexemes = self.of.1 == 0 && element == Some(pg::oid::TEXT);
+        let collation = if has_lexemes { oids::collation_of(PgType::Text) } else { self.of.1 };
         let mut slots = Vec::from_iter(filled.map(|(kind, operator, numbers, values)| {
             [Value::Int2(kind), Value::Oid(operator), Value::Oid(collation), numbers, values]
         }));
@@ -143,136 +154,57 @@ struct ColumnStatistics {
     distribution: ShownDistribution,
 }
 
-/// Sampled rows of a table, and the number of rows that they stand for.
-struct Sample {
-    rows: Vec<Vec<Datum>>,
-    total: f64,
-}
-
-impl Sample {
-    /// Takes the same share of rows from the stored sample of each member, as rows of `table`.
-    fn of(table: &Table, members: &[(&Table, &TableStatistics)]) -> SqlResult<Self> {
-        let share_of = |known: &TableStatistics| known.drawn as f64 / known.summary.rows as f64;
-        let members = Vec::from_iter(members.iter().filter(|(_, known)| known.drawn > 0));
-        let total: f64 = members.iter().map(|(_, known)| known.summary.rows as f64).sum();
-        let share = members.iter().map(|(_, known)| share_of(known)).fold(MAX_INHERITED_ROWS / total, f64::min);
-        let mut rows = Vec::new();
-        for (member, known) in members {
-            let (codec, kept) = (TableCodec::new(member), share / share_of(known));
-            let positions = Vec::from_iter(table.columns.iter().map(|column| member.position(&column.name)));
-            let is_kept = |at: usize| ((at + 1) as f64 * kept).ceil() > (at as f64 * kept).ceil();
-            for (_, (key, value)) in known.sample.rows().enumerate().filter(|(at, _)| is_kept(*at)) {
-                let row = codec.decode(key, &known.sample.bytes().slice_ref(value))?;
-                rows.push(positions.iter().map(|at| at.map_or(Datum::Null, |at| row[at].clone())).collect());
-            }
-        }
-        Ok(Sample { rows, total })
-    }
-
-    /// Describes the sampled `values` of a column or an expression. `summary` has figures from a larger sample.
-    fn describe(
-        &self,
-        values: &[Value],
-        (of, collation, collator): (ColumnType, u32, Option<Collator>),
-        summary: Option<&ColumnSummary>,
-        target: u32,
-    ) -> SqlResult<ShownDistribution> {
-        let oid = of.pg_type.oid();
-        let ranks = ranked(values, oid, collator)?;
-        let distinct = summary.map_or_else(|| ranks.distinct(self.total), |known| known.distinct);
-        let mut found = Distribution::new(&ranks, self.total, distinct, target);
-        found.null_share = summary.map_or(found.null_share, |known| known.null_share);
-        found.width = summary.map_or_else(|| average_width(values, oid), |known| known.width);
-        let found = if pg::keys::is_ordered(oid) { found } else { without_order(&found) };
-        let value = |rank: u32| values[ranks.first_rows[rank as usize]].clone();
-        ShownDistribution::new(&found, self.total, (oid, collation), &value)
-    }
-
-    /// Describes each column of `table`. `known` are the table's own statistics.
-    fn columns(&self, table: &Table, known: &TableStatistics, inherited: bool) -> SqlResult<Vec<ColumnStatistics>> {
-        let mut all = Vec::new();
-        for (at, column) in table.visible().filter(|_| !self.rows.is_empty()) {
-            let summary = known.summary.columns.get(&column.id).filter(|_| !inherited);
-            let target = column_target(table, column).or(known.summary.target).unwrap_or(DEFAULT_TARGET);
-            if target == 0 || (summary.is_none() && !inherited) {
-                continue;
-            }
-            let of = column.column_type;
-            let values = self.rows.iter().map(|row| values::value(&row[at], of)).collect::<SqlResult<Vec<_>>>()?;
-            let collation = table.annotation(AnnotationKind::Collation, column.id).and_then(|oid| oid.parse().ok());
-            let order = (of, collation.unwrap_or_else(|| oids::collation_of(of.pg_type)), column.collator);
-            all.push(ColumnStatistics {
-                relation: (oids::of(table.id), table.name.clone()),
-                column: (column.id as i16, column.name.clone()),
-                inherited,
-                reads: vec![at],
-                distribution: self.describe(&values, order, summary, target)?,
-            });
-        }
-        Ok(all)
-    }
-
-    /// Describes the expressions of the table's indexes. Leaves out one that calls a user's function or fails.
-    fn index_expressions(&self, table: &Table, default_target: u32) -> Vec<ColumnStatistics> {
-        let describe = |text: &str, target: u32| {
-            let key = Expression::computed(text, table).ok().filter(|key| !key.calls_users() && target > 0)?;
-            let values = self.rows.iter().map(|row| values::value(&key.eval(row, &*DEFAULT_SETTINGS)?, key.gives()));
-            let values = values.collect::<SqlResult<Vec<_>>>().ok()?;
-            let order = (key.gives(), oids::collation_of(key.gives().pg_type), key.collator());
-            self.describe(&values, order, None, target).ok()
+impl ColumnStatistics {
+    /// Returns `None` if the record's column or index no longer exists, or if its values no longer fit their type.
+    fn new(table: &Table, record: &ColumnRecord, facts: &SessionSnapshot) -> Option<Self> {
+        let (relation, name, reads, collation) = if record.index == 0 {
+            let (at, column) = table.visible().find(|(_, column)| column.id == record.number)?;
+            ((oids::of(table.id), table.name.clone()), column.name.clone(), vec![at], table.collation_of(column))
+        } else {
+            let index = indexes::of(table).find(|index| index.oid == record.index)?;
+            let at = (record.number as usize).checked_sub(1)?;
+            let name = (*index.attribute_names(table).get(at)?).to_owned();
+            let collation = oids::collation_of(index.columns.get(at)?.column_type.pg_type);
+            ((index.oid, index.name.to_string()), name, Vec::from_iter(table.visible().map(|(at, _)| at)), collation)
         };
-        let mut all = Vec::new();
-        for index in indexes::of(table).filter(|_| !self.rows.is_empty()) {
-            let keys = index.on_expressions.filter(|own| own.predicate.is_none()).into_iter().flat_map(|own| &own.keys);
-            for (at, (key, column)) in keys.zip(&index.columns).enumerate().filter(|(_, (_, own))| own.number == 0) {
-                let target = u32::try_from(table.index_statistics_target(index.oid, at)).unwrap_or(default_target);
-                all.extend(describe(&key.expr, target).map(|distribution| ColumnStatistics {
-                    relation: (index.oid, index.name.to_string()),
-                    column: (at as i16 + 1, column.name.clone()),
-                    inherited: false,
-                    reads: table.visible().map(|(at, _)| at).collect(),
-                    distribution,
-                }));
-            }
-        }
-        all
+        let values = decode(&record.distribution.values, record.type_oid, facts).ok()?;
+        let value = |number: u32| values.get(number as usize).cloned().unwrap_or(Value::Null);
+        let of = (record.type_oid, collation);
+        let distribution = ShownDistribution::new(&record.distribution, record.rows, of, &value, facts).ok()?;
+        let column = (record.number as i16, name);
+        Some(ColumnStatistics { relation, column, inherited: record.inherited, reads, distribution })
     }
 }
 
 /// Returns the statistics of the columns of a table and of its indexes' expressions.
-async fn of_table(table: &Table, snapshot: &CatalogSnapshot, client: &kv::Client) -> SqlResult<Vec<ColumnStatistics>> {
-    let Some(known) = statistics::read(client, table.storage_id).await? else { return Ok(Vec::new()) };
-    let mut descendants = Vec::new();
-    let members = snapshot.visible_descendants(table.id);
-    for member in Vec::from_iter(members.into_iter().filter(|member| member.id != table.id)) {
-        descendants.extend(statistics::read(client, member.storage_id).await?.map(|known| (member, known)));
-    }
-    let mut members = vec![(table, &known)];
-    let own = Sample::of(table, &members)?;
-    let mut all = own.columns(table, &known, false)?;
-    if !descendants.is_empty() {
-        members.extend(descendants.iter().map(|(member, known)| (*member, known)));
-        all.extend(Sample::of(table, &members)?.columns(table, &known, true)?);
-    }
-    all.extend(own.index_expressions(table, known.summary.target.unwrap_or(DEFAULT_TARGET)));
-    Ok(all)
+async fn of_table(table: &Table, facts: &SessionSnapshot, client: &kv::Client) -> SqlResult<Vec<ColumnStatistics>> {
+    let records = statistics::column::read(client, table).await?;
+    Ok(records.iter().filter_map(|record| ColumnStatistics::new(table, record, facts)).collect())
 }
 
 /// Builds `pg_statistic`, which only superusers may read.
-pub async fn pg_statistic(snapshot: &CatalogSnapshot, client: &kv::Client) -> SqlResult<SystemTable> {
+pub async fn pg_statistic(
+    snapshot: &CatalogSnapshot,
+    facts: &SessionSnapshot,
+    client: &kv::Client,
+) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_statistic");
     for table in Vec::from_iter(snapshot.tables()) {
         let row = |own: ColumnStatistics| own.distribution.catalog_row(own.relation.0, own.column.0, own.inherited);
-        rows.extend(of_table(table, snapshot, client).await?.into_iter().map(row).collect());
+        rows.extend(of_table(table, facts, client).await?.into_iter().map(row).collect());
     }
     Ok(rows)
 }
 
 /// Builds `pg_stats`. It omits columns that the user may not read, and tables whose row security applies to the user.
-pub async fn pg_stats(snapshot: &CatalogSnapshot, client: &kv::Client) -> SqlResult<SystemTable> {
+pub async fn pg_stats(
+    snapshot: &CatalogSnapshot,
+    facts: &SessionSnapshot,
+    client: &kv::Client,
+) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_stats");
     for table in Vec::from_iter(snapshot.tables().filter(|table| !snapshot.has_row_security(table, snapshot.user()))) {
-        let mut columns = of_table(table, snapshot, client).await?;
+        let mut columns = of_table(table, facts, client).await?;
         columns.retain(|own| snapshot.check_columns(table, &own.reads, acl::SELECT).is_ok());
         let row = |own: ColumnStatistics| {
             let names = [table.schema.clone(), own.relation.1, own.column.1].map(Value::Text);

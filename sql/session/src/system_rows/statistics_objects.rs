@@ -113,7 +113,7 @@ impl ShownObject<'_> {
         for (at, key) in self.definition.keys.iter().enumerate().skip(self.definition.columns.len()) {
             let (of, value) = (key.gives().pg_type, |number: u32| self.statistics.value(at, number).clone());
             let of = (of.oid(), oids::collation_of(of));
-            all.push(ShownDistribution::new(&data.keys[at], data.rows as f64, of, &value)?);
+            all.push(ShownDistribution::new(&data.keys[at], data.rows as f64, of, &value, self.facts)?);
         }
         Ok(all)
     }

@@ -13,7 +13,7 @@ use super::{
     admission::{self, Slot},
     waiter::{Job, Stage, Waiter},
 };
-use crate::statement::parse::THREAD_STACK_BYTES;
+use crate::statement::parse::FUNCTION_THREAD_STACK_BYTES;
 
 /// The handle of a session's dedicated thread. Dropping it ends the thread.
 pub(super) struct Worker {
@@ -28,10 +28,8 @@ impl Worker {
         let is_lockstep = is_lockstep || runtime.is_none();
         let waiter = Arc::new(Waiter { is_lockstep, predecessors, ..Waiter::default() });
         let (shared, subscriber) = (Arc::clone(&waiter), tracing::dispatcher::get_default(Clone::clone));
-        let thread = Builder::new()
-            .name("session".to_owned())
-            .stack_size(THREAD_STACK_BYTES + pg::CALL_STACK_BYTES)
-            .spawn(move || {
+        let thread =
+            Builder::new().name("session".to_owned()).stack_size(FUNCTION_THREAD_STACK_BYTES).spawn(move || {
                 let _runtime = runtime.as_ref().map(Handle::enter);
                 slot.into_iter().for_each(admission::occupy);
                 tracing::dispatcher::with_default(&subscriber, || shared.serve());

@@ -1,19 +1,34 @@
-//! Decides which statistics objects an ANALYZE computes, and computes their records from its samples.
+//! The options and the samples of an analysis, and the records of statistics objects that it computes from them.
 
-use std::sync::Arc;
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use catalog::{
     CatalogSnapshot, Object, Table,
     error::{Severity, SqlError, SqlResult, SqlState},
     types::{Datum, FormatSettings},
 };
+use kv::{Clock, Instant, SortedRun};
+use pg::Value;
 
 use super::{
     distribution::DEFAULT_TARGET,
     object::{Definition, ObjectRecord, column_target, objects_of},
-    sample::Sampler,
+    sample::{Sampler, Summary},
 };
-use crate::codec::TableCodec;
+use crate::{
+    codec::TableCodec,
+    expression::{DEFAULT_SETTINGS, Evaluator, Expression},
+};
+
+/// The maximum number of rows that the samples of a table's descendants contribute to its inherited statistics.
+const MAX_INHERITED_ROWS: f64 = 30_000.0;
+/// How long the functions in a table's indexes may run in an automatic analysis, which nobody can cancel.
+const AUTOMATIC_FUNCTION_TIME: Duration = Duration::from_secs(10);
+/// The size of the largest value that those functions may build, in bytes.
+const AUTOMATIC_FUNCTION_BYTES: usize = 16 << 20;
 
 /// What an analysis of a table depends on, beside its rows.
 #[derive(Clone, Debug)]
@@ -38,10 +53,36 @@ impl AnalyzeOptions {
     }
 }
 
+/// Evaluates the expressions of indexes for an automatic analysis: without a session, and for a limited time.
+pub(super) struct AutomaticEvaluator {
+    clock: Arc<dyn Clock>,
+    first_call: OnceLock<Instant>,
+}
+
+impl AutomaticEvaluator {
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        AutomaticEvaluator { clock, first_call: OnceLock::new() }
+    }
+}
+
+impl Evaluator for AutomaticEvaluator {
+    fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value> {
+        let (clock, start) = (Arc::clone(&self.clock), *self.first_call.get_or_init(|| self.clock.now()));
+        let check = move |bytes: usize| {
+            if clock.now().since(start) < AUTOMATIC_FUNCTION_TIME && bytes <= AUTOMATIC_FUNCTION_BYTES {
+                return Ok(());
+            }
+            Err(pg::Error::new(pg::SqlState::QUERY_CANCELED, "an index's function exceeds the limits of an analysis"))
+        };
+        check(0)?;
+        pg::interrupt::checked(check, || Ok(Evaluator::evaluate(&*DEFAULT_SETTINGS, expression, registers)))?
+    }
+}
+
 /// The sampled rows of a table, and its number of rows.
 pub(super) struct RowSample {
-    rows: Vec<Vec<Datum>>,
-    total: u64,
+    pub rows: Vec<Vec<Datum>>,
+    pub total: u64,
 }
 
 impl RowSample {
@@ -59,6 +100,25 @@ impl RowSample {
             }
         }
         Ok((!rows.is_empty()).then(|| RowSample { rows, total: sampler.rows_seen() }))
+    }
+
+    /// Like `new`, but takes the same share of rows from the stored sample of each member.
+    pub fn of_stored(table: &Table, members: &[(&Table, &Summary, &SortedRun)]) -> SqlResult<Option<Self>> {
+        let share_of = |summary: &Summary, sample: &SortedRun| sample.rows().count() as f64 / summary.rows as f64;
+        let members = Vec::from_iter(members.iter().copied().filter(|(_, _, sample)| sample.rows().count() > 0));
+        let total: u64 = members.iter().map(|(_, summary, _)| summary.rows).sum();
+        let shares = members.iter().map(|&(_, summary, sample)| share_of(summary, sample));
+        let (share, mut rows) = (shares.fold(MAX_INHERITED_ROWS / total as f64, f64::min), Vec::new());
+        for (member, summary, sample) in members {
+            let (codec, kept) = (TableCodec::new(member), share / share_of(summary, sample));
+            let positions = Vec::from_iter(table.columns.iter().map(|column| member.position(&column.name)));
+            let is_kept = |at: usize| ((at + 1) as f64 * kept).ceil() > (at as f64 * kept).ceil();
+            for (_, (key, value)) in sample.rows().enumerate().filter(|(at, _)| is_kept(*at)) {
+                let row = codec.decode(key, &sample.bytes().slice_ref(value))?;
+                rows.push(positions.iter().map(|at| at.map_or(Datum::Null, |at| row[at].clone())).collect());
+            }
+        }
+        Ok((!rows.is_empty()).then_some(RowSample { rows, total }))
     }
 }
 

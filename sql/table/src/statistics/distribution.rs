@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 
+use pg::{Value, collation::Collator};
 use prost::Message;
 
 /// The rank of NULL. It sorts after all values.
@@ -12,9 +13,17 @@ pub const NULL: u32 = u32::MAX;
 /// The default number of most common values, and of histogram buckets: PostgreSQL's `default_statistics_target`.
 pub const DEFAULT_TARGET: u32 = 100;
 /// A value whose sort key has more bytes than this is never listed.
-const MAX_VALUE_BYTES: usize = 1024;
+pub(super) const MAX_VALUE_BYTES: usize = 1024;
 /// The maximum total size of the values in one list, in bytes. It shortens the lists of high statistics targets.
-const MAX_LIST_BYTES: usize = 128 << 10;
+pub(super) const MAX_LIST_BYTES: usize = 128 << 10;
+
+/// Returns the bytes by which a value of the ordered type `of` sorts. The value must not be NULL.
+pub(super) fn sort_key(value: &Value, of: u32, collator: Option<Collator>) -> pg::Result<Vec<u8>> {
+    match (value, collator) {
+        (Value::Text(text), Some(collator)) => Ok(collator.key(text)),
+        _ => pg::eval::stored_sort_key(of, value),
+    }
+}
 
 /// The values of one column or expression in a sample, as ranks.
 #[derive(Debug, Default)]
@@ -118,6 +127,25 @@ pub struct Distribution {
     /// The listed values, in the binary format of their type.
     #[prost(bytes = "vec", repeated, tag = "8")]
     pub values: Vec<Vec<u8>>,
+    /// The distribution of the elements of arrays, or of the lexemes of a `tsvector`.
+    #[prost(message, optional, tag = "9")]
+    pub elements: Option<ElementDistribution>,
+}
+
+/// The most common elements of a column or an expression, and how many distinct elements its arrays have.
+#[derive(Clone, PartialEq, Message)]
+pub struct ElementDistribution {
+    /// The most common elements in ascending order, in the binary format of their type. Lexemes are ordered by their
+    /// lengths first.
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    pub values: Vec<Vec<u8>>,
+    /// For each of `values`, the share of the non-NULL rows that contain it. Then follow the least and the greatest of
+    /// those shares, and for arrays the share of the rows that contain a NULL element.
+    #[prost(float, repeated, tag = "2")]
+    pub frequencies: Vec<f32>,
+    /// A histogram of the number of distinct elements in an array, followed by their average. Empty for a `tsvector`.
+    #[prost(float, repeated, tag = "3")]
+    pub count_histogram: Vec<f32>,
 }
 
 impl Distribution {
@@ -151,6 +179,11 @@ impl Distribution {
             correlation: sample.correlation(),
             ..Distribution::default()
         }
+    }
+
+    /// Returns only the share of NULLs, the number of distinct values and the width.
+    pub(super) fn without_lists(&self) -> Self {
+        Distribution { null_share: self.null_share, distinct: self.distinct, width: self.width, ..Self::default() }
     }
 }
 

@@ -4,6 +4,7 @@
 //!   system table 15, index 0    storage id u32 → Summary
 //!                    index 1    storage id u32 → the sample, a sorted run of stored rows
 //!                    index 2    object id u32  → the data of a statistics object (CREATE STATISTICS)
+//!                    index 3    storage id u32 → the distributions of the columns and of the indexes' expressions
 //! ```
 //!
 //! The planner evaluates conditions on the sample, so it can also estimate patterns and correlated columns
@@ -16,7 +17,9 @@
 //! so that the first query finds it ready.
 
 mod analysis;
+pub mod column;
 pub mod distribution;
+pub mod elements;
 pub mod multivariate;
 pub mod object;
 mod sample;
@@ -52,13 +55,15 @@ pub use self::{
     sample::{ColumnSummary, Summary},
 };
 use self::{
-    analysis::{ObjectAnalysis, RowSample},
+    analysis::{AutomaticEvaluator, ObjectAnalysis, RowSample},
+    column::{ColumnRecord, IndexAnalysis},
     object::{CachedObject, ObjectRecord, ObjectStatistics, objects_of},
     sample::Sampler,
 };
 use crate::{
     codec::{TableCodec, row::StoredValue},
     counters::{Counter, Counters},
+    expression::SharedEvaluator,
     read::scan_spec::ScanSpec,
 };
 
@@ -274,6 +279,29 @@ fn narrow_columns(table: &Table, summary: &Summary) -> Vec<usize> {
     table.visible().filter(is_narrow).map(|(at, _)| at).collect()
 }
 
+/// Describes the expressions of a table's indexes from the rows that `sampler` has drawn. Unless the analysis is
+/// automatic, it fails if an expression does.
+fn describe_indexes(
+    table: &Table,
+    sampler: &Sampler,
+    options: &AnalyzeOptions,
+    evaluator: SharedEvaluator<'_>,
+) -> SqlResult<Vec<ColumnRecord>> {
+    let indexes = IndexAnalysis::of_table(table, options.columns.is_empty().then_some(options.target));
+    let mut all = Vec::new();
+    if !indexes.is_empty()
+        && let Some(sample) = RowSample::new(sampler, table, std::slice::from_ref(table))?
+    {
+        for index in &indexes {
+            match index.run(table, &sample, &evaluator) {
+                Err(error) if options.automatic => tracing::debug!(%error, "an index was not analysed"),
+                result => all.extend(result?),
+            }
+        }
+    }
+    Ok(all)
+}
+
 /// Reads the next rows of a scan. If `job` is given, the read is accounted to that background job, whose progress
 /// advances by the result of `units`.
 async fn next_page(
@@ -372,10 +400,16 @@ impl Statistics {
 
     /// Runs ANALYZE: reads all committed rows of a table, and stores its statistics. An automatic analysis is listed
     /// among the node's background jobs. Returns warnings about statistics objects that could not be computed.
-    pub async fn analyze(&self, table: &Table, options: &AnalyzeOptions) -> SqlResult<Vec<SqlError>> {
+    /// `evaluator` computes the expressions of the table's indexes, which are left out if it is `None`.
+    pub async fn analyze(
+        &self,
+        table: &Table,
+        options: &AnalyzeOptions,
+        evaluator: Option<SharedEvaluator<'_>>,
+    ) -> SqlResult<Vec<SqlError>> {
         let start = |kind| options.automatic.then(|| self.client.jobs().start(kind, table.rows().start, 0));
         let job = start(JobKind::Statistics);
-        let sampled = self.sample(table, options, job.as_ref()).await;
+        let sampled = self.sample(table, options, evaluator, job.as_ref()).await;
         let (narrow, warnings) = if let Some(job) = job { job.end(sampled) } else { sampled }?;
         let counter = if options.automatic { Counter::AutomaticAnalyses } else { Counter::Analyses };
         self.counters.add(counter, pg::oids::oid_of(table.id), 1);
@@ -388,6 +422,36 @@ impl Statistics {
             tracing::debug!(table = table.name, %error, "column blocks were not built ahead");
         }
         Ok(warnings)
+    }
+
+    /// Describes the columns of a table together with its descendants, from the samples that their analyses have stored.
+    pub async fn analyze_hierarchy(&self, table: &Table, options: &AnalyzeOptions) -> SqlResult<()> {
+        let (members, mut known) = (options.catalog.visible_descendants(table.id), Vec::new());
+        if members.len() <= 1 {
+            return Ok(());
+        }
+        for member in members {
+            let stored = read(&self.client, member.storage_id).await?;
+            known.extend(stored.map(|stored| (member, stored)));
+        }
+        let members = Vec::from_iter(known.iter().map(|(member, stored)| (*member, &stored.summary, &stored.sample)));
+        let Some(sample) = RowSample::of_stored(table, &members)? else { return Ok(()) };
+        let columns = column::describe_columns(table, &sample, None, &options.columns, options.target);
+        let txn = self.client.begin().await?;
+        column::update(&txn, table, columns).await?;
+        column::commit(&txn).await
+    }
+
+    /// Samples `new`, the result of rewriting the table `old`, if `old` has statistics. That counts as no analysis.
+    pub async fn follow_rewrite(&self, old: &Table, new: &Table) -> SqlResult<()> {
+        let Some(before) = read(&self.client, old.storage_id).await? else { return Ok(()) };
+        let (Summary { rows, bytes, columns, .. }, sample) =
+            self.draw(std::slice::from_ref(new), None).await?.finish(new)?;
+        let summary = Summary { rows, bytes, columns, ..before.summary };
+        let txn = self.client.begin().await?;
+        txn.put(statistics_key(SUMMARIES, new.storage_id), record::versioned(&summary))?;
+        txn.put(statistics_key(SAMPLES, new.storage_id), sample.bytes().clone())?;
+        column::commit(&txn).await
     }
 
     /// Draws one sample from the rows of all `tables`.
@@ -426,10 +490,15 @@ impl Statistics {
         &self,
         table: &Table,
         options: &AnalyzeOptions,
+        evaluator: Option<SharedEvaluator<'_>>,
         job: Option<&Job>,
     ) -> SqlResult<(Vec<usize>, Vec<SqlError>)> {
         self.counters.clear(Counter::Unanalysed, pg::oids::oid_of(table.id));
         let sampler = self.draw(std::slice::from_ref(table), job).await?;
+        let mut columns = match evaluator {
+            Some(evaluator) => describe_indexes(table, &sampler, options, evaluator)?,
+            None => Vec::new(),
+        };
         let objects = Vec::from_iter(objects_of(&options.catalog, table.id).map(|object| object.id));
         let ObjectAnalysis { records, warnings } = match objects.is_empty() {
             true => ObjectAnalysis::default(),
@@ -439,18 +508,17 @@ impl Statistics {
         let (analysed_us, target) = (self.clock.wall_us(), Some(options.target));
         let summary = Summary { analysed_us, automatic: options.automatic, objects, target, ..summary };
         let narrow = narrow_columns(table, &summary);
+        if let Some(stored) = RowSample::of_stored(table, &[(table, &summary, &sample)])? {
+            columns.extend(column::describe_columns(table, &stored, Some(&summary), &options.columns, options.target));
+        }
         let txn = self.client.begin().await?;
+        column::update(&txn, table, columns).await?;
         txn.put(statistics_key(SUMMARIES, table.storage_id), record::versioned(&summary))?;
         txn.put(statistics_key(SAMPLES, table.storage_id), sample.bytes().clone())?;
         for (id, data) in &records {
             txn.put(statistics_key(OBJECT_STATISTICS, *id), record::versioned(data))?;
         }
-        // A write conflict is harmless: it means that another analysis has just stored its result.
-        if let Err(error) = store::commit(&txn).await
-            && !error.is_retryable()
-        {
-            return Err(error.into());
-        }
+        column::commit(&txn).await?;
         let objects = cached_objects(&self.client, &summary.objects).await?;
         self.remember(table, Some(TableStatistics::new(summary, sample, objects)));
         Ok((narrow, warnings))
@@ -488,16 +556,17 @@ impl Statistics {
             return Ok(());
         }
         let current = catalog.current();
-        let home = match objects_of(&current, table.id).next().is_some() {
-            // Statistics objects are compiled in the catalog of their database, and with its types.
-            true => current.databases().map(|database| catalog.of(database.id)).find(|own| own.has(table.id)),
-            false => None,
-        };
+        // Expressions are compiled in the catalog of their database, and with its types.
+        let home = current.databases().map(|database| catalog.of(database.id)).find(|own| own.has(table.id));
         let home = home.unwrap_or(current);
         let Some(table) = home.by_id(table.id).cloned() else { return Ok(()) };
         let (statistics, database) = (Arc::clone(self), home.searched().database);
         let options = AnalyzeOptions::automatic(home);
-        let analysis = async move { statistics.analyze(&table, &options).await.map(drop) };
+        let evaluator = AutomaticEvaluator::new(Arc::clone(&self.clock));
+        let analysis = async move {
+            statistics.analyze(&table, &options, Some(&evaluator)).await?;
+            statistics.analyze_hierarchy(&table, &options).await
+        };
         let analysis = user_types::in_session(database, analysis);
         let Some(background) = &self.background else { return analysis.await };
         // Dropping the `result` handle cancels the analysis.

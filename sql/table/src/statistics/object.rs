@@ -14,7 +14,7 @@ use pg::{ObjectKind, Value, collation::Collator, tree::Expr};
 use prost::Message;
 
 use super::{
-    distribution::{Distribution, RankedValues},
+    distribution::{Distribution, ElementDistribution, RankedValues, sort_key},
     multivariate::{MultivariateStatistics, StatisticsKinds},
 };
 use crate::expression::{Evaluator, Expression};
@@ -30,24 +30,40 @@ pub fn column_target(table: &TableDescriptor, column: &ColumnDescriptor) -> Opti
 }
 
 /// Ranks values of the type `of`. All values of a type without an order get the same rank.
-pub fn ranked(values: &[Value], of: u32, collator: Option<Collator>) -> SqlResult<RankedValues> {
+pub(super) fn ranked(values: &[Value], of: u32, collator: Option<Collator>) -> SqlResult<RankedValues> {
     let is_ordered = pg::keys::is_ordered(of);
-    let key = |value: &Value| match (value, collator) {
-        (Value::Null, _) => Ok(None),
+    let key = |value: &Value| match value {
+        Value::Null => Ok(None),
         _ if !is_ordered => Ok(Some(Vec::new())),
-        (Value::Text(text), Some(collator)) => Ok(Some(collator.key(text))),
-        _ => pg::eval::stored_sort_key(of, value).map(Some),
+        _ => sort_key(value, of, collator).map(Some),
     };
     Ok(RankedValues::new(&values.iter().map(key).collect::<pg::Result<Vec<_>>>()?))
 }
 
-/// Removes from a distribution what cannot be known of a type without an order.
-pub fn without_order(distribution: &Distribution) -> Distribution {
-    Distribution { null_share: distribution.null_share, width: distribution.width, ..Distribution::default() }
+/// Adapts the distribution of sampled `values`, which stand for `rows` rows, to their type `of`. As in PostgreSQL,
+/// documents and ranges are not listed and count as unique, and nothing is known of the values of a type without an
+/// order. Arrays and documents get a distribution of their elements.
+pub(super) fn for_type(
+    found: &Distribution,
+    values: &[Value],
+    (of, collator): (u32, Option<Collator>),
+    rows: f64,
+    target: u32,
+) -> SqlResult<Distribution> {
+    let base = pg::types::below_domains(of, -1).0;
+    let is_range = pg::types::row(base).is_some_and(|row| matches!(row.kind, b'r' | b'm'));
+    let whole = if is_range || base == pg::oid::TSVECTOR {
+        Distribution { distinct: rows * (1.0 - found.null_share), ..found.without_lists() }
+    } else if pg::keys::is_ordered(of) {
+        found.clone()
+    } else {
+        Distribution { distinct: 0.0, ..found.without_lists() }
+    };
+    Ok(Distribution { elements: ElementDistribution::new(values, of, collator, target)?, ..whole })
 }
 
 /// Returns the average size in bytes of the values of the type `of`, with their length headers.
-pub fn average_width(values: &[Value], of: u32) -> u32 {
+pub(super) fn average_width(values: &[Value], of: u32) -> u32 {
     const HEADER_BYTES: usize = 4;
     if let Some(fixed) = pg::types::row(of).and_then(|row| u32::try_from(row.len).ok()) {
         return fixed;
@@ -141,9 +157,7 @@ impl Definition {
         let mut data = MultivariateStatistics::new(&all_ranks, rows, self.kinds, target);
         for (at, key) in self.keys.iter().enumerate() {
             let of = key.gives().pg_type.oid();
-            if !pg::keys::is_ordered(of) {
-                data.keys[at] = without_order(&data.keys[at]);
-            }
+            data.keys[at] = for_type(&data.keys[at], &all_values[at], (of, key.collator()), rows as f64, target)?;
             let listed = data.renumber(at).into_iter().map(|rank| all_ranks[at].first_rows[rank as usize]);
             data.keys[at].values =
                 listed.map(|row| pg::io::send(of, &all_values[at][row])).collect::<pg::Result<_>>()?;

@@ -13,8 +13,8 @@ use rupg_sql::nodes::{CommonTableExpr, List, Node, RangeVar, ResTarget, SelectSt
 
 use self::scope::{RowVariable, Scope, is_star, strings};
 use super::{
-    computed_fields, conflict_defaults, function_alias, row_expansion, row_lists, set_values, standard_domains,
-    text_casts,
+    any_array, computed_fields, conflict_defaults, function_alias, row_expansion, row_lists, set_values,
+    standard_domains, text_casts,
 };
 use crate::{
     ParsedStatement, Result,
@@ -78,6 +78,14 @@ fn queries(statement: &mut Node) -> Vec<&mut Node> {
     }
 }
 
+/// Returns whether a statement defines an object by [`queries`] within it.
+fn is_definition(statement: &Node) -> bool {
+    matches!(
+        statement,
+        Node::ViewStmt(_) | Node::CreateTableAsStmt(_) | Node::RuleStmt(_) | Node::CreateFunctionStmt(_)
+    )
+}
+
 /// Finds the types of the literals and parameters with a COLLATE clause in the [`queries`] of a statement.
 fn literal_types(statement: &mut Node, scope: &Scope<'_>) -> crate::parse::collate::LiteralTypes {
     queries(statement).into_iter().flat_map(|query| super::collated_literals::types_in(query, scope)).collect()
@@ -90,12 +98,14 @@ fn literal_types(statement: &mut Node, scope: &Scope<'_>) -> crate::parse::colla
 /// - `row.*` or a function call in VALUES;
 /// - DEFAULT or the whole row `excluded` in ON CONFLICT DO UPDATE;
 /// - a cast to a domain of `information_schema`;
+/// - in a definition, the call of a function that may be given an `anyarray`;
 /// - the name of a function that takes a row.
 ///
 /// In a function body, `variable.*` may need editing too; the caller must check that.
 pub(crate) fn has_candidates(statement: &mut Node, env: &dyn Env) -> bool {
     let mut found = computed_fields::functions(env).next().is_some();
     found |= matches!(statement, Node::RuleStmt(_));
+    let defines = is_definition(statement);
     for query in queries(statement) {
         each_node(query, &mut |node| {
             found |= match node {
@@ -107,6 +117,7 @@ pub(crate) fn has_candidates(statement: &mut Node, env: &dyn Env) -> bool {
                         || !super::excluded_row::references(insert).is_empty()
                 }
                 Node::TypeCast(cast) => standard_domains::base_type(cast).is_some(),
+                Node::FuncCall(call) => defines && any_array::takes_any_array(call),
                 other => matches!(other, Node::RangeFunction(_) | Node::RangeTableFunc(_)),
             };
         });
@@ -134,7 +145,8 @@ pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Ed
             }
         }
     }
-    let mut walk = Walk { tokens: Tokens::new(text), scope, edits: Edits::default() };
+    let is_definition = is_definition(&statement);
+    let mut walk = Walk { tokens: Tokens::new(text), scope, edits: Edits::default(), is_definition };
     let rule = if let Node::RuleStmt(rule) = &statement { Some(rule.clone()) } else { None };
     queries(&mut statement).into_iter().for_each(|query| walk.node(query));
     if let Some(mut rule) = rule {
@@ -180,6 +192,8 @@ struct Walk<'a> {
     tokens: Tokens<'a>,
     scope: Scope<'a>,
     edits: Edits,
+    /// The result of [`is_definition`] for the statement.
+    is_definition: bool,
 }
 
 impl Walk<'_> {
@@ -207,6 +221,9 @@ impl Walk<'_> {
             Node::DeleteStmt(it) => self.write(it.withClause.take(), it.relation.take(), take(&mut it.usingClause)),
             Node::MergeStmt(it) => self.write(it.withClause.take(), it.relation.take(), vec![it.sourceRelation.take()]),
             Node::TypeCast(cast) => standard_domains::correct(cast, &self.tokens, &mut self.edits),
+            Node::FuncCall(call) if self.is_definition => {
+                any_array::correct(call, &self.scope, &self.tokens, &mut self.edits);
+            }
             Node::MergeWhenClause(clause) => self.values(vec![take(&mut clause.values)], false),
             _ => {}
         }

@@ -291,6 +291,11 @@ impl<'a> Scope<'a> {
         }
     }
 
+    /// Returns the type of an expression over the FROM items in scope. `None` if its analysis fails.
+    pub(crate) fn type_of(&self, value: &Node) -> Option<u32> {
+        Some(self.analyze(value)?.pop()?.expr.ty)
+    }
+
     /// Analyses one select-list item against the FROM items in scope. `None` if the analysis fails.
     fn analyze(&self, value: &Node) -> Option<Vec<Target>> {
         let target = ResTarget { val: Some(value.clone()), ..ResTarget::default() };

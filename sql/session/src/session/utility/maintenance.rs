@@ -1,5 +1,5 @@
-//! ANALYZE, VACUUM, CLUSTER and CHECKPOINT. ANALYZE collects statistics. The others only take PostgreSQL's table locks,
-//! because the store does their work by itself.
+//! ANALYZE, VACUUM, CLUSTER and CHECKPOINT. ANALYZE collects statistics. The others take PostgreSQL's table locks, and
+//! the store does their work by itself. VACUUM FULL and CLUSTER also rebuild the indexes that call a user's function.
 
 use std::sync::Arc;
 
@@ -16,12 +16,18 @@ use pg::{
     ddl::{AlterAction, AlterTable, Ddl, Hint},
     maintenance::{Maintenance, MaintenanceTarget, RelationName},
 };
-use table::statistics::{AnalyzeOptions, distribution::DEFAULT_TARGET};
+use table::{
+    expression::SharedEvaluator,
+    statistics::{AnalyzeOptions, distribution::DEFAULT_TARGET},
+};
 
 use super::{UtilityStatement, shared};
 use crate::session::log_settings::LogClass;
 use crate::{
-    session::{Session, command::SchemaStatement, portal::RunningStatement, settings::STATISTICS_TARGET},
+    session::{
+        Session, command::SchemaStatement, evaluator::SessionEvaluator, portal::RunningStatement,
+        settings::STATISTICS_TARGET,
+    },
     table_locks::TableLockRequest,
 };
 
@@ -43,6 +49,12 @@ impl UtilityStatement for Maintenance {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             self.alone.map_or(Ok(()), |what| session.check_top_level(what))?;
+            let (is_vacuum, was_in_vacuum) =
+                (matches!(self.tag, "VACUUM" | "ANALYZE"), session.transaction.routines.is_in_vacuum);
+            if is_vacuum && was_in_vacuum {
+                let message = format!("{} cannot be executed from VACUUM or ANALYZE", self.tag);
+                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
             let catalog = session.snapshot();
             self.kept.iter().try_for_each(|kept| check(&catalog, kept))?;
             if let (CLUSTER, [target]) = (self.tag, &self.kept[..]) {
@@ -51,13 +63,10 @@ impl UtilityStatement for Maintenance {
             for target in self.kept.iter().filter(|_| self.tag != CLUSTER) {
                 session.check_system_table(self, &target.table, &catalog);
             }
-            for (table, is_named, columns) in tables(self, &catalog) {
-                session.maintain(self, &table, is_named, columns).await?;
-                if single {
-                    session.commit().await?;
-                }
-            }
-            Ok(RunningStatement::done(self.tag))
+            session.transaction.routines.is_in_vacuum |= is_vacuum;
+            let result = session.maintain_all(self, &catalog, single).await;
+            session.transaction.routines.is_in_vacuum = was_in_vacuum;
+            result.map(|()| RunningStatement::done(self.tag))
         })
     }
 }
@@ -116,24 +125,50 @@ impl Session {
         }
     }
 
+    /// Runs VACUUM, ANALYZE or CLUSTER on each of its tables. With `single`, each has a transaction of its own.
+    async fn maintain_all(
+        &mut self,
+        statement: &Maintenance,
+        catalog: &CatalogSnapshot,
+        single: bool,
+    ) -> SqlResult<()> {
+        let mut parents = Vec::new();
+        for (table, is_named, columns) in tables(statement, catalog) {
+            let is_done = self.maintain(statement, &table, is_named, columns).await?;
+            if is_done && statement.analyzes && !table.family.children.is_empty() {
+                parents.push((table.id, columns));
+            }
+            if single {
+                self.commit().await?;
+            }
+        }
+        // The statistics of a hierarchy come from the samples of its members, so they are computed last.
+        for (id, columns) in parents {
+            let (options, statistics) = (self.analyze_options(columns)?, Arc::clone(self.gateway.statistics()));
+            let Some(table) = options.catalog.by_id(id) else { continue };
+            self.guard().run(statistics.analyze_hierarchy(table, &options)).await?;
+        }
+        Ok(())
+    }
+
     /// Runs VACUUM, ANALYZE or CLUSTER on one table. Skips the table if the user may not maintain it, if it was
-    /// dropped, or if it is locked and the statement says SKIP_LOCKED.
+    /// dropped, or if it is locked and the statement says SKIP_LOCKED. Returns false if it was skipped.
     async fn maintain(
         &mut self,
         statement: &Maintenance,
         table: &Table,
         is_named: bool,
         columns: &[String],
-    ) -> SqlResult<()> {
+    ) -> SqlResult<bool> {
         let (catalog, verb, name) = (self.snapshot(), statement.tag.to_lowercase(), &table.name);
         if let Err(error) = catalog.check_owner(&Securable::table(table)) {
             if statement.tag == CLUSTER {
-                return if is_named { Err(error) } else { Ok(()) };
+                return if is_named { Err(error) } else { Ok(false) };
             }
             if catalog.check_owner(&Securable::database(&self.backend.database)).is_err() {
                 let message = format!("skipping \"{name}\" --- only table or database owner can {verb} it");
                 self.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
-                return Ok(());
+                return Ok(false);
             }
         }
         let rewrites = statement.full || statement.tag == CLUSTER;
@@ -149,14 +184,33 @@ impl Session {
                 (SqlState::LOCK_NOT_AVAILABLE, "lock not available")
             }
             Ok(()) if !exists => (SqlState::UNDEFINED_TABLE, "relation no longer exists"),
-            Ok(()) if statement.analyzes => return self.analyze_table(table.id, columns).await,
-            other => return other,
+            Ok(()) => {
+                if rewrites {
+                    self.rebuild_function_indexes(table.id).await?;
+                }
+                if statement.analyzes {
+                    self.analyze_table(table.id, columns).await?;
+                }
+                return Ok(true);
+            }
+            Err(error) => return Err(error),
         };
         if is_named {
             let message = format!("skipping {verb} of \"{name}\" --- {reason}");
             self.notices.push(SqlError::notice(Severity::Warning, state, message));
         }
-        Ok(())
+        Ok(false)
+    }
+
+    fn analyze_options(&mut self, columns: &[String]) -> SqlResult<AnalyzeOptions> {
+        Ok(AnalyzeOptions {
+            catalog: self.snapshot(),
+            automatic: false,
+            columns: columns.to_vec(),
+            target: self.settings.show(STATISTICS_TARGET)?.parse().unwrap_or(DEFAULT_TARGET),
+            // Without a search path, an expression finds the names in its functions as an index does.
+            format: FormatSettings { user: pg::User::default(), search_path: None, ..self.timed_settings() },
+        })
     }
 
     /// Samples a table and its inheritance children. The caller handles partitions separately.
@@ -166,17 +220,16 @@ impl Session {
         };
         self.lock_for("ANALYZE", locks).await?;
         let (catalog, statistics) = (self.snapshot(), Arc::clone(self.gateway.statistics()));
-        let options = AnalyzeOptions {
-            catalog: Arc::clone(&catalog),
-            automatic: false,
-            columns: columns.to_vec(),
-            target: self.settings.show(STATISTICS_TARGET)?.parse().unwrap_or(DEFAULT_TARGET),
-            // Without a search path, an expression finds the names in its functions as an index does.
-            format: FormatSettings { user: pg::User::default(), search_path: None, ..self.timed_settings() },
-        };
+        let options = self.analyze_options(columns)?;
         for table in catalog.visible_descendants(id) {
             if table.id == id || table.family.partition.is_none() {
-                let warnings = self.guard().run(statistics.analyze(table, &options)).await?;
+                let warnings = {
+                    let (guard, evaluator) = (self.guard(), SessionEvaluator::for_indexes(self, table));
+                    // As in PostgreSQL, the indexes of inheritance children are left alone.
+                    let of_indexes: Option<SharedEvaluator<'_>> = if table.id == id { Some(&evaluator) } else { None };
+                    let result = guard.run(statistics.analyze(table, &options, of_indexes)).await;
+                    result?
+                };
                 self.notices.extend(warnings);
             }
         }

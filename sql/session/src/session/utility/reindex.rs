@@ -197,6 +197,24 @@ impl Session {
         Ok(())
     }
 
+    /// Rebuilds those valid indexes of a locked table that call a user's function. No other index can have changed.
+    pub(super) async fn rebuild_function_indexes(&mut self, id: u32) -> SqlResult<()> {
+        let has_expressions = |table: &Table| {
+            !table.expression_indexes.is_empty()
+                && table.family.partitioned_by.is_none()
+                && table.check_collator_versions().is_ok()
+        };
+        let Some(table) = self.snapshot().by_id(id).cloned().filter(has_expressions) else { return Ok(()) };
+        self.open(false)?;
+        let target = &Target::new(table);
+        for index in &target.indexes {
+            if index.descriptor.public && index.calls_users() {
+                self.rebuild_in_transaction(target, index).await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn rebuild_in_transaction(&mut self, target: &Target, codec: &IndexCodec) -> SqlResult<()> {
         let (table, index) = (&target.table, &codec.descriptor);
         self.backend.begins_progress(TAG, table.id, index.id);

@@ -1,0 +1,31 @@
+//! Collects values of any type into an `anyarray`, as the system tables of statistics list them.
+
+use rupg_catalog::FIRST_NORMAL_OID;
+use rupg_common::Result;
+use rupg_pgcatalog::builtin;
+use rupg_types::{Array, Value};
+
+use super::collection::append_json;
+use crate::{Runtime, SessionSnapshot, compat::any_array};
+
+/// Returns the `anyarray` with these values of the type `of`, or NULL if there are none. Arrays, and the values of a
+/// user's type, are listed by their texts and their JSON forms under the settings `facts`.
+pub fn value_list(of: u32, values: Vec<Value>, facts: &SessionSnapshot) -> Result<Value> {
+    if values.is_empty() {
+        return Ok(Value::Null);
+    }
+    let array = |values: Vec<Value>| Value::Array(Box::new(Array::one(values.into_iter().map(Some).collect())));
+    let array_type =
+        builtin::type_by_oid(of).map(|row| row.array).filter(|array| (1..FIRST_NORMAL_OID).contains(array));
+    if let Some(array_type) = array_type {
+        return Ok(any_array::wrap(array_type, array(values)));
+    }
+    let (runtime, mut texts, mut documents) = (Runtime::for_type(facts, of), Vec::new(), Vec::new());
+    for value in &values {
+        let mut json = String::new();
+        texts.push(Value::Text(runtime.output(of, value)?));
+        append_json(of, value, false, &runtime, &mut json)?;
+        documents.push(Value::Text(json));
+    }
+    Ok(any_array::wrap_forms(array(texts), array(documents)))
+}

@@ -1,0 +1,285 @@
+//! The distributions of a table's columns and of its indexes' expressions, which `pg_stats` shows.
+//!
+//! As in PostgreSQL, a column keeps its record until an analysis replaces it, or until ALTER COLUMN TYPE changes a
+//! column that it is about. So the records outlast TRUNCATE and table rewrites, which copy them to the new storage id.
+
+use std::collections::BTreeSet;
+
+use catalog::{
+    Table, TableDescriptor,
+    annotation::AnnotationKind,
+    error::SqlResult,
+    record,
+    store::{self, COLUMN_STATISTICS, SAMPLES, SUMMARIES, statistics_key},
+    system::indexes::{self, Index},
+    types::{Datum, values},
+};
+use kv::{Client, SortedRun, Txn};
+use pg::{Value, collation::Collator};
+use prost::Message;
+use proto::version::Feature;
+
+use super::{
+    analysis::RowSample,
+    distribution::{DEFAULT_TARGET, Distribution},
+    object::{average_width, column_target, for_type, ranked},
+    sample::{ColumnSummary, Summary},
+};
+use crate::expression::{Evaluator, Expression};
+
+/// The maximum size of a table's records, in bytes. Records beyond it lose their lists of values.
+const MAX_STORED_BYTES: usize = 4 << 20;
+
+/// The statistics of one column of a table or an index.
+#[derive(Clone, PartialEq, Message)]
+pub struct ColumnRecord {
+    /// The oid of the index, or 0 for a column of the table.
+    #[prost(uint32, tag = "1")]
+    pub index: u32,
+    /// The column's `attnum`.
+    #[prost(uint32, tag = "2")]
+    pub number: u32,
+    /// Whether the rows of the table's descendants are included.
+    #[prost(bool, tag = "3")]
+    pub inherited: bool,
+    /// The oid of the values' type.
+    #[prost(uint32, tag = "4")]
+    pub type_oid: u32,
+    /// The number of rows of the table or index.
+    #[prost(double, tag = "5")]
+    pub rows: f64,
+    /// The distribution of the values.
+    #[prost(message, required, tag = "6")]
+    pub distribution: Distribution,
+    /// The result of [`ColumnRecord::type_versions_in`] at the analysis. The record is void once that changes.
+    #[prost(uint64, repeated, tag = "7")]
+    type_versions: Vec<u64>,
+}
+
+/// The stored form of all records of a table.
+#[derive(Clone, PartialEq, Message)]
+struct TableRecord {
+    #[prost(message, repeated, tag = "1")]
+    columns: Vec<ColumnRecord>,
+}
+
+impl ColumnRecord {
+    /// Describes sampled `values` that stand for `rows` rows. `summary` has figures from a larger sample. The caller
+    /// fills in which column the record is about.
+    fn new(
+        values: &[Value],
+        (type_oid, collator): (u32, Option<Collator>),
+        rows: f64,
+        summary: Option<&ColumnSummary>,
+        target: u32,
+    ) -> SqlResult<Self> {
+        let ranks = ranked(values, type_oid, collator)?;
+        let distinct = summary.map_or_else(|| ranks.distinct(rows), |known| known.distinct);
+        let mut found = Distribution::new(&ranks, rows, distinct, target);
+        found.null_share = summary.map_or(found.null_share, |known| known.null_share);
+        found.width = summary.map_or_else(|| average_width(values, type_oid), |known| known.width);
+        let mut distribution = for_type(&found, values, (type_oid, collator), rows, target)?;
+        let mut listed = Vec::new();
+        for number in distribution.common.iter_mut().chain(&mut distribution.bounds) {
+            listed.push(pg::io::send(type_oid, &values[ranks.first_rows[*number as usize]])?);
+            *number = listed.len() as u32 - 1;
+        }
+        distribution.values = listed;
+        Ok(ColumnRecord { type_oid, rows, distribution, ..ColumnRecord::default() })
+    }
+
+    fn key(&self) -> (u32, bool, u32) {
+        (self.index, self.inherited, self.number)
+    }
+
+    /// Returns numbers that change with the type or the binary format of any column that the record depends on. `None`
+    /// if its column or index was dropped.
+    fn type_versions_in(&self, table: &TableDescriptor) -> Option<Vec<u64>> {
+        let mut ids = BTreeSet::new();
+        if self.index == 0 {
+            ids.insert(table.visible().find(|(_, column)| column.id == self.number)?.1.id);
+        } else {
+            let index = indexes::of(table).find(|index| index.oid == self.index)?;
+            let own = index.on_expressions?;
+            let texts = own.keys.iter().map(|key| &key.expr).chain(&own.predicate);
+            ids.extend(texts.flat_map(|text| table.read_by(text)).map(|at| table.columns[at].id));
+            ids.extend(index.columns.iter().map(|column| column.number));
+        }
+        let mut versions = Vec::new();
+        for (_, column) in table.visible().filter(|(_, column)| ids.contains(&column.id)) {
+            versions.push(u64::from(column.column_type.pg_type.oid()));
+            for kind in [AnnotationKind::TypeChange, AnnotationKind::Conversion] {
+                versions.push(table.annotation(kind, column.id).and_then(|text| text.parse().ok()).unwrap_or(0));
+            }
+        }
+        Some(versions)
+    }
+
+    fn with_type_versions(mut self, table: &TableDescriptor) -> Self {
+        self.type_versions = self.type_versions_in(table).unwrap_or_default();
+        self
+    }
+}
+
+/// Describes the columns of `table` that are in `names`, or all if that is empty. `summary` is the table's own, and
+/// `None` if `sample` includes its descendants. Leaves out a column whose values have no binary format.
+pub(super) fn describe_columns(
+    table: &Table,
+    sample: &RowSample,
+    summary: Option<&Summary>,
+    names: &[String],
+    default_target: u32,
+) -> Vec<ColumnRecord> {
+    let mut all = Vec::new();
+    for (at, column) in table.visible().filter(|(_, column)| names.is_empty() || names.contains(&column.name)) {
+        let target = column_target(table, column).unwrap_or(default_target);
+        let known = summary.and_then(|summary| summary.columns.get(&column.id));
+        if target == 0 || (summary.is_some() && known.is_none()) {
+            continue;
+        }
+        let of = column.column_type;
+        let sampled = sample.rows.iter().map(|row| values::value(&row[at], of)).collect::<SqlResult<Vec<_>>>();
+        let order = (of.pg_type.oid(), column.collator);
+        let found = sampled.and_then(|sampled| ColumnRecord::new(&sampled, order, sample.total as f64, known, target));
+        if let Ok(found) = found {
+            let found = ColumnRecord { number: column.id, inherited: summary.is_none(), ..found };
+            all.push(found.with_type_versions(table));
+        }
+    }
+    all
+}
+
+/// What an analysis computes for one index.
+pub(super) struct IndexAnalysis {
+    oid: u32,
+    predicate: Option<Expression>,
+    /// The keys that are expressions, each with its `attnum` and its statistics target.
+    keys: Vec<(Expression, u32, u32)>,
+}
+
+impl IndexAnalysis {
+    /// Compiles the valid indexes of `table` that have expressions or a predicate. Without a `default_target`, only the
+    /// predicates are evaluated, as by an ANALYZE with a list of columns.
+    pub fn of_table(table: &Table, default_target: Option<u32>) -> Vec<Self> {
+        indexes::of(table).filter_map(|index| Self::new(table, &index, default_target)).collect()
+    }
+
+    fn new(table: &Table, index: &Index<'_>, default_target: Option<u32>) -> Option<Self> {
+        let own = index.on_expressions.filter(|own| own.public)?;
+        let mut keys = Vec::new();
+        for (at, (key, column)) in own.keys.iter().zip(&index.columns).enumerate() {
+            if let Some(default) = default_target
+                && column.number == 0
+                && pg::ddl::collated_column(&key.expr).is_none()
+            {
+                let target = u32::try_from(table.index_statistics_target(index.oid, at)).unwrap_or(default);
+                keys.push((Expression::computed(&key.expr, table).ok()?, at as u32 + 1, target));
+            }
+        }
+        if keys.iter().all(|(_, _, target)| *target == 0) {
+            keys.clear();
+        }
+        let predicate = own.predicate.as_ref().map(|text| Expression::computed(text, table)).transpose().ok()?;
+        (predicate.is_some() || !keys.is_empty()).then_some(IndexAnalysis { oid: index.oid, predicate, keys })
+    }
+
+    /// Describes the index's expressions over the sampled rows that it contains. Fails if an expression does.
+    pub fn run(&self, table: &Table, sample: &RowSample, evaluator: &dyn Evaluator) -> SqlResult<Vec<ColumnRecord>> {
+        let (mut computed, mut contained) = (vec![Vec::new(); self.keys.len()], 0.0_f64);
+        for row in &sample.rows {
+            if let Some(predicate) = &self.predicate
+                && predicate.eval(row, evaluator)? != Datum::Bool(true)
+            {
+                continue;
+            }
+            contained += 1.0;
+            for ((key, _, _), all) in self.keys.iter().zip(&mut computed) {
+                all.push(values::value(&key.eval(row, evaluator)?, key.gives())?);
+            }
+        }
+        let (rows, mut all) = ((contained * sample.total as f64 / sample.rows.len() as f64).ceil(), Vec::new());
+        for ((key, number, target), computed) in self.keys.iter().zip(&computed) {
+            let order = (key.gives().pg_type.oid(), key.collator());
+            if *target > 0
+                && !computed.is_empty()
+                && let Ok(found) = ColumnRecord::new(computed, order, rows, None, *target)
+            {
+                all.push(ColumnRecord { index: self.oid, number: *number, ..found }.with_type_versions(table));
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// Decodes a table's stored records, and returns those that are not void.
+fn valid_records(stored: &[u8], table: &Table) -> SqlResult<Vec<ColumnRecord>> {
+    let TableRecord { mut columns } = record::record_of(stored)?;
+    columns.retain(|own| own.type_versions_in(table).as_ref() == Some(&own.type_versions));
+    Ok(columns)
+}
+
+/// Returns the records of a table. An analysis below cluster version 3 stores none, so the columns of such a table are
+/// described from its stored sample.
+pub async fn read(client: &Client, table: &Table) -> SqlResult<Vec<ColumnRecord>> {
+    let keys = [COLUMN_STATISTICS, SUMMARIES].map(|index| statistics_key(index, table.storage_id));
+    let txn = client.begin().await?;
+    let stored = txn.get_many(&keys).await?;
+    let summary: Summary = match &stored[..] {
+        [Some(records), _] => return valid_records(records, table),
+        [None, Some(summary)] => record::record_of(summary)?,
+        _ => return Ok(Vec::new()),
+    };
+    let stored = txn.get_many(&[statistics_key(SAMPLES, table.storage_id)]).await?;
+    let [Some(rows)] = &stored[..] else { return Ok(Vec::new()) };
+    let rows = SortedRun::parse(rows.clone()).map_err(store::corrupt)?;
+    let Some(sample) = RowSample::of_stored(table, &[(table, &summary, &rows)])? else { return Ok(Vec::new()) };
+    Ok(describe_columns(table, &sample, Some(&summary), &[], summary.target.unwrap_or(DEFAULT_TARGET)))
+}
+
+/// Writes `columns` in `txn`. The table's other records stay.
+pub(super) async fn update(txn: &Txn, table: &Table, mut columns: Vec<ColumnRecord>) -> SqlResult<()> {
+    if !txn.client().pd().known_cluster_version().allows(Feature::ExtendedObjects) {
+        return Ok(());
+    }
+    let key = statistics_key(COLUMN_STATISTICS, table.storage_id);
+    let stored = txn.get_many(std::slice::from_ref(&key)).await?;
+    if let [Some(stored)] = &stored[..] {
+        columns.extend(valid_records(stored, table)?);
+    }
+    // The sort is stable, so a new record precedes the one that it replaces.
+    columns.sort_by_key(ColumnRecord::key);
+    columns.dedup_by_key(|own| own.key());
+    let mut bytes = 0;
+    for own in &mut columns {
+        bytes += own.encoded_len();
+        if bytes > MAX_STORED_BYTES {
+            own.distribution = own.distribution.without_lists();
+        }
+    }
+    txn.put(key, record::versioned(&TableRecord { columns }))?;
+    Ok(())
+}
+
+/// Commits statistics. A write conflict is harmless: it means that another analysis has just stored its result.
+pub(super) async fn commit(txn: &Txn) -> SqlResult<()> {
+    match store::commit(txn).await {
+        Err(error) if !error.is_retryable() => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Copies the records of tables that get new storage ids. Each of `moves` has the old id and the new one.
+pub async fn copy(client: &Client, moves: &[(u32, u32)]) -> SqlResult<()> {
+    if moves.is_empty() {
+        return Ok(());
+    }
+    let keys = Vec::from_iter(moves.iter().map(|(old, _)| statistics_key(COLUMN_STATISTICS, *old)));
+    let stored = client.begin().await?.get_many(&keys).await?;
+    for (at, records) in stored.into_iter().enumerate() {
+        let Some(records) = records else { continue };
+        let txn = client.begin().await?;
+        txn.put(statistics_key(COLUMN_STATISTICS, moves[at].1), records)?;
+        commit(&txn).await?;
+    }
+    Ok(())
+}
