@@ -7,6 +7,7 @@ use crate::{
     Runtime,
     compat::{any_array, lsn_output},
     eval::{self, function::LARGE_VALUE_BYTES},
+    extensions::object_names,
 };
 
 #[derive(Clone)]
@@ -48,7 +49,8 @@ pub(super) fn append_json(
     text: &mut String,
 ) -> Result<()> {
     let value = &*any_array::for_json(of, value);
-    let (of, value) = lsn_output::printable(of, value);
+    let value = object_names::printable(of, value, runtime);
+    let (of, value) = lsn_output::printable(of, &value);
     rupg_func::json_value(of, &value, is_key, runtime, text)
 }
 

@@ -36,6 +36,15 @@ impl SessionHost<'_> {
         Arc::clone(self.calls.catalog.borrow_mut().get_or_insert_with(|| self.session.borrow().snapshot()))
     }
 
+    /// Returns the catalog that built-in functions describe ([`Session::described_catalog`]).
+    pub(super) fn described_catalog(&self) -> Arc<CatalogSnapshot> {
+        let catalog = self.function_catalog();
+        match self.session.try_borrow() {
+            Ok(session) => session.described_catalog(catalog),
+            Err(_) => catalog,
+        }
+    }
+
     /// Runs `work`, which may change the session, on behalf of a function. Details that the user may not see are
     /// removed from the error, because the function can catch and read it.
     pub(super) fn request<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
@@ -50,7 +59,10 @@ impl SessionHost<'_> {
         let result = work(&mut self.session.borrow_mut());
         self.calls.catalog.take();
         self.calls.has_requested.set(true);
-        result.map_err(|error| outside(self.function_catalog().redacted(error)))
+        result.map_err(|error| {
+            self.session.borrow().count_error(&error);
+            outside(self.function_catalog().redacted(error))
+        })
     }
 
     fn usable_sequence(&self, schema: &str, name: &str, used: SequenceUse<'_>) -> pg::Result<Sequence> {
@@ -79,7 +91,7 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn authority(&self) -> Option<Arc<dyn Authority>> {
-        Some(self.function_catalog())
+        Some(self.described_catalog())
     }
 
     fn transaction_start(&self) -> Option<i64> {
@@ -137,7 +149,8 @@ impl pg::Host for SessionHost<'_> {
         // end of a query gives unused values back.
         let draws = if self.scope.query.is_some() { session.transaction.nextval_calls } else { 0 };
         session.transaction.nextval_calls += 1;
-        self.guard.block_on(session.backend.sequences.next_of_many(&sequence, draws)).flatten().map_err(outside)
+        let value = self.guard.block_on(session.backend.sequences.next_of_many(&sequence, draws)).flatten();
+        value.inspect_err(|error| session.count_error(error)).map_err(outside)
     }
 
     fn current_value(&self, sequence: Option<(&str, &str)>) -> pg::Result<i64> {
@@ -156,7 +169,8 @@ impl pg::Host for SessionHost<'_> {
 
     fn set_value(&self, schema: &str, sequence: &str, value: i64, called: bool) -> pg::Result<i64> {
         let (sequence, session) = (self.usable_sequence(schema, sequence, SequenceUse::Set)?, self.session.borrow());
-        self.guard.block_on(session.backend.sequences.set(&sequence, value, called)).flatten().map_err(outside)
+        let value = self.guard.block_on(session.backend.sequences.set(&sequence, value, called)).flatten();
+        value.inspect_err(|error| session.count_error(error)).map_err(outside)
     }
 
     fn interrupted(&self) -> pg::Result<()> {
@@ -200,7 +214,7 @@ impl pg::Host for SessionHost<'_> {
         };
         let arguments: Vec<Datum> =
             arguments.iter().zip(types).map(datum).collect::<Result<_, _>>().map_err(outside)?;
-        let value = match functions::call(name, &self.function_catalog(), &arguments) {
+        let value = match functions::call(name, &self.described_catalog(), &arguments) {
             Some(value) => value.map_err(outside)?,
             None => self.request(|session| self.guard.block_on(session.call(name, &arguments))?)?,
         };

@@ -54,6 +54,7 @@ mod create_as;
 mod cumulative_statistics;
 mod current_of;
 mod cursor;
+mod dry_run;
 mod evaluator;
 mod event_triggers;
 mod execute_arguments;
@@ -96,6 +97,7 @@ mod start_options;
 mod statement_log;
 pub mod step;
 mod table_locks;
+mod table_rewrite;
 mod tables;
 mod tables_in_use;
 mod temporary;
@@ -217,7 +219,7 @@ impl Session {
             old_snapshots: Default::default(),
 
             round_trips: None,
-            cumulative: cumulative_statistics::CumulativeStatistics::new(counters),
+            cumulative: cumulative_statistics::CumulativeStatistics::new(counters, gateway.spill_space(&backend)),
             lock_release: None,
         };
         let mut session = Session {

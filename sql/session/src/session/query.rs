@@ -232,6 +232,7 @@ impl Session {
         let mut query = Arc::clone(query);
         let plan = options.plan.take().map_or_else(|| self.plan_and_lock(&mut query, &parameters, &options), Ok)?;
         self.admit_query(&query)?;
+        self.check_use_during_rewrite(&query, &plan.plan)?;
         query.check_populated()?;
         let (reader, filling) = self.guard().block_on(async {
             let (mut reader, filling) = match options.reader.take() {
@@ -253,7 +254,7 @@ impl Session {
             self.usable(&plan.locks, &mut reader).await.map(|()| (reader, filling))
         })??;
         let fills = (filling.is_some() && query.writes).then(|| self.fills_with(&query, &reader));
-        let spill = self.gateway.config().spill.clone();
+        let spill = self.transaction.cumulative.spill.clone();
         let mut executor = Executor::new(Arc::clone(&plan.plan), parameters, reader.clone(), spill, options.demand);
         if options.instruments {
             executor.state.instrumentation.resize_with(plan.plan.node_count, Default::default);

@@ -5,6 +5,7 @@
 //!                    index 1    storage id u32 → the sample, a sorted run of stored rows
 //!                    index 2    object id u32  → the data of a statistics object (CREATE STATISTICS)
 //!                    index 3    storage id u32 → the distributions of the columns and of the indexes' expressions
+//!                    index 8    table id u32   → the row count of a partitioned table
 //! ```
 //!
 //! The planner evaluates conditions on the sample, so it can also estimate patterns and correlated columns
@@ -22,6 +23,7 @@ pub mod distribution;
 pub mod elements;
 pub mod multivariate;
 pub mod object;
+pub mod partitioned;
 mod sample;
 
 use std::{
@@ -565,7 +567,8 @@ impl Statistics {
         let evaluator = AutomaticEvaluator::new(Arc::clone(&self.clock));
         let analysis = async move {
             statistics.analyze(&table, &options, Some(&evaluator)).await?;
-            statistics.analyze_hierarchy(&table, &options).await
+            statistics.analyze_hierarchy(&table, &options).await?;
+            crate::counters::clear_modified_rows(&statistics.client, &table).await
         };
         let analysis = user_types::in_session(database, analysis);
         let Some(background) = &self.background else { return analysis.await };

@@ -123,6 +123,12 @@ fn writes(plan: &Plan) -> impl Iterator<Item = &ModifyTable> {
     roots.filter_map(|root| if let NodeKind::ModifyTable(modify) = &*root.kind { Some(modify) } else { None })
 }
 
+/// Makes the checks of publications for a plan that does not run, as in EXPLAIN. Fails as
+/// [`CatalogSnapshot::check_replica_identity`] does.
+pub fn check_replica_identities(plan: &Plan, catalog: &CatalogSnapshot) -> SqlResult<()> {
+    writes(plan).try_for_each(|node| check_published_tables(node, plan, catalog))
+}
+
 /// Checks the replica identity of the tables that a statement may change: its target, and those of the target's
 /// descendants that the plan scans.
 fn check_published_tables(node: &ModifyTable, plan: &Plan, catalog: &CatalogSnapshot) -> SqlResult<()> {
@@ -169,6 +175,7 @@ impl ModifyTableCall<'_, '_> {
     fn run(&mut self, is_root: bool) -> SqlResult<bool> {
         while self.next_row()? {
             self.state.row_number += 1;
+            self.execution.state.writes.input_rows += u64::from(is_root);
             let is_written = match (&self.node.relation.table, &self.node.old_row) {
                 (None, _) => self.write_view()?,
                 (_, OldRow::Stored { row, value, .. }) => self.write_joined(row, *value)?,

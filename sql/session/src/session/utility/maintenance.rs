@@ -18,12 +18,13 @@ use pg::{
 };
 use table::{
     expression::SharedEvaluator,
-    statistics::{AnalyzeOptions, distribution::DEFAULT_TARGET},
+    statistics::{AnalyzeOptions, distribution::DEFAULT_TARGET, partitioned::store_row_counts},
 };
 
 use super::{UtilityStatement, shared};
 use crate::session::log_settings::LogClass;
 use crate::{
+    ddl::{PendingDdl, foreign_key},
     session::{
         Session, command::SchemaStatement, evaluator::SessionEvaluator, portal::RunningStatement,
         settings::STATISTICS_TARGET,
@@ -132,10 +133,11 @@ impl Session {
         catalog: &CatalogSnapshot,
         single: bool,
     ) -> SqlResult<()> {
-        let mut parents = Vec::new();
+        let (mut parents, mut partitioned) = (Vec::new(), Vec::new());
         for (table, is_named, columns) in tables(statement, catalog) {
-            let is_done = self.maintain(statement, &table, is_named, columns).await?;
-            if is_done && statement.analyzes && !table.family.children.is_empty() {
+            let is_analysed = self.maintain(statement, &table, is_named, columns).await?;
+            partitioned.extend((is_analysed && table.family.partitioned_by.is_some()).then_some(table.id));
+            if is_analysed && !table.family.children.is_empty() {
                 parents.push((table.id, columns));
             }
             if single {
@@ -148,11 +150,12 @@ impl Session {
             let Some(table) = options.catalog.by_id(id) else { continue };
             self.guard().run(statistics.analyze_hierarchy(table, &options)).await?;
         }
-        Ok(())
+        let (gateway, catalog) = (Arc::clone(&self.gateway), self.snapshot());
+        self.guard().run(store_row_counts(gateway.client(), &catalog, &partitioned)).await
     }
 
     /// Runs VACUUM, ANALYZE or CLUSTER on one table. Skips the table if the user may not maintain it, if it was
-    /// dropped, or if it is locked and the statement says SKIP_LOCKED. Returns false if it was skipped.
+    /// dropped, or if it is locked and the statement says SKIP_LOCKED. Returns whether it was analysed.
     async fn maintain(
         &mut self,
         statement: &Maintenance,
@@ -191,7 +194,7 @@ impl Session {
                 if statement.analyzes {
                     self.analyze_table(table.id, columns).await?;
                 }
-                return Ok(true);
+                return Ok(statement.analyzes);
             }
             Err(error) => return Err(error),
         };
@@ -211,6 +214,25 @@ impl Session {
             // Without a search path, an expression finds the names in its functions as an index does.
             format: FormatSettings { user: pg::User::default(), search_path: None, ..self.timed_settings() },
         })
+    }
+
+    /// Updates what ANALYZE changes beside a table's statistics: `n_mod_since_analyze`, unless the statement names
+    /// `columns`, and `relhassubclass`.
+    async fn finish_analysis(&mut self, id: u32, columns: &[String]) -> SqlResult<()> {
+        let (gateway, catalog) = (Arc::clone(&self.gateway), self.snapshot());
+        let Some(table) = catalog.by_id(id) else { return Ok(()) };
+        if columns.is_empty() {
+            self.guard().run(table::counters::clear_modified_rows(gateway.client(), table)).await?;
+        }
+        if !table.family.children.is_empty() || table.annotation(AnnotationKind::FormerChild, WHOLE).is_none() {
+            return Ok(());
+        }
+        let base = self.catalog.of(self.backend.database.id);
+        let mut pending = self.open(false)?.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
+        let Some(mut new) = pending.catalog.by_id(id).map(|table| foreign_key::next(table)) else { return Ok(()) };
+        new.annotate(AnnotationKind::FormerChild, WHOLE, None);
+        pending.put(Arc::new(new));
+        self.keep_changes(pending)
     }
 
     /// Samples a table and its inheritance children. The caller handles partitions separately.
@@ -233,7 +255,7 @@ impl Session {
                 self.notices.extend(warnings);
             }
         }
-        Ok(())
+        self.finish_analysis(id, columns).await
     }
 }
 
