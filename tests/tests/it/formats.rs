@@ -156,5 +156,7 @@ async fn the_data_directories_and_backups_of_all_releases_are_read() {
         load(&read("data_directory.hex"), &data_dir);
         cluster.start(0);
         assert_eq!(run(&cluster.nodes()[0], &release.join("check.sql")).await, read("check.out"), "the data directory");
+        let missing = "SELECT attmissingval FROM pg_attribute WHERE attname = 'stars' AND atthasmissing";
+        assert_eq!(rows(&cluster.nodes()[0].connect().await.expect("a session"), missing).await, "{3}");
     }
 }

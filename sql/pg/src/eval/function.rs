@@ -15,7 +15,7 @@ use rupg_types::{Record, Value};
 use super::{RowEnvironment, Scalar, container, fast_path, fast_path::FastPath};
 use crate::{
     Runtime,
-    compat::{lsn_output, pg15},
+    compat::{any_array, lsn_output, pg15},
     functions::{collations, overrides},
     parse::parsed::not_yet,
     runtime::ValueStream,
@@ -231,6 +231,7 @@ impl Function {
     /// without calling if there are none.
     fn call_with_printable(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Option<Result<Value>> {
         runtime.activate();
+        let arguments = &*any_array::arguments_for(self.result, &self.types, arguments);
         let with_names = crate::extensions::object_names::printable_arguments(&self.types, arguments, runtime);
         let with_both = lsn_output::printable_arguments(&self.types, with_names.as_deref().unwrap_or(arguments));
         let (types, arguments) = with_both.or_else(|| with_names.map(|arguments| (self.types.clone(), arguments)))?;
