@@ -12,7 +12,11 @@ use pg::Value;
 use table::codec::table::value_of;
 
 /// Returns `pg_attribute` with `attmissingval` filled in, as a session with the settings `facts` shows it.
-pub(super) fn fill(mut pg_attribute: Arc<SystemTable>, snapshot: &CatalogSnapshot, facts: &pg::SessionSnapshot) -> SqlResult<Arc<SystemTable>> {
+pub(super) fn fill(
+    mut pg_attribute: Arc<SystemTable>,
+    snapshot: &CatalogSnapshot,
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<Arc<SystemTable>> {
     let [number, target] =
         ["attnum", "attmissingval"].map(|name| pg_attribute.place(name).expect("a column of pg_attribute"));
     let mut found = Vec::new();
@@ -24,7 +28,7 @@ pub(super) fn fill(mut pg_attribute: Arc<SystemTable>, snapshot: &CatalogSnapsho
                 continue;
             };
             let value = values::value(&value_of(stored, of)?, of)?;
-            found.push((at, pg::statistics::value_list(of.pg_type.oid(), vec![value], facts)?));
+            found.push((at, pg::aggregate::value_list(of.pg_type.oid(), vec![value], facts)?));
         }
     }
     for (at, value) in found {
