@@ -420,8 +420,7 @@ impl Session {
         }
         let (formats, is_paged, rule_rows) = (outer.formats.clone(), outer.is_paged, outer.rule_rows.clone());
         let mut portal = Portal { formats, is_paged, rule_rows, ..Portal::new(prepared, params) };
-        // A position would be one in the prepared text, which the client does not have at hand.
-        let started = self.start(&mut portal, single).await.map_err(SqlError::without_position);
+        let started = self.start(&mut portal, single).await;
         outer.rule_rows = portal.rule_rows;
         started
     }
@@ -433,8 +432,10 @@ impl Session {
         let types = prepare.types.iter().map(|name| crate::ddl::type_name::of_parameter(name, &catalog));
         let prepared = self.prepare_command(sql.clone(), command.clone(), types.collect::<SqlResult<_>>()?);
         // PostgreSQL shows the client's whole message as the text of a prepared statement.
-        let text = if self.is_in_function() { text.to_owned() } else { self.backend.current_query() };
-        self.keep_statement(&prepare.name, prepared.map_err(|error| error.shifted(*at))?, Some(&text))?;
+        let message = if self.is_in_function() { text.to_owned() } else { self.backend.current_query() };
+        let before = message.find(text).map_or(0, |start| message[..start].chars().count() as u32);
+        let prepared = prepared.map_err(|error| error.shifted(*at))?;
+        self.keep_statement(&prepare.name, PreparedStatement { sql_offset: before + *at, ..prepared }, Some(&message))?;
         Ok(RunningStatement::done("PREPARE"))
     }
 

@@ -46,6 +46,9 @@ pub(super) struct PreparedStatement {
     pub simple: bool,
     /// The data shown in `pg_prepared_statements` or `pg_cursors`; `None` for an unnamed statement.
     pub named: Option<PreparedSource>,
+    /// The number of characters before `sql` in the message with its PREPARE. As in PostgreSQL, the position of an
+    /// error in a later analysis counts from the start of that message.
+    pub sql_offset: u32,
     /// The statement to run for [`crate::plan::PlanKind::Utility`].
     pub utility: Option<Arc<dyn UtilityStatement>>,
 }
@@ -63,6 +66,7 @@ impl PreparedStatement {
             unparsed: false,
             simple: false,
             named: None,
+            sql_offset: 0,
             utility: None,
         }
     }

@@ -153,9 +153,10 @@ impl Session {
         let facts = pg::SessionSnapshot { user: now.user, ..analysis.facts.clone() };
         let options = PlanOptions { declared: &prepared.declared, facts: &facts };
         let plan = match &renamed {
-            Some(sql) => self.gateway.planner().analyze(sql, &catalog, options, None)?,
-            None => self.gateway.planner().plan(&prepared.sql, &prepared.command, &catalog, options)?,
+            Some(sql) => self.gateway.planner().analyze(sql, &catalog, options, None),
+            None => self.gateway.planner().plan(&prepared.sql, &prepared.command, &catalog, options),
         };
+        let plan = plan.map_err(|error| error.shifted(prepared.sql_offset))?;
         if !(prepared.simple || plan.same_result(&prepared.plan)) || plan.param_types != prepared.plan.param_types {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type"));
         }
