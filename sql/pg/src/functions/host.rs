@@ -90,6 +90,8 @@ pub trait StatementHost {
     fn end_subtransaction(&self, mark: usize, keep: bool) -> Result<()>;
     /// Runs COMMIT or ROLLBACK for a procedure. Fails with 2D000 where that is not allowed.
     fn end_transaction(&self, commit: bool, chain: bool) -> Result<()>;
+    /// Returns a setting's name as SHOW spells it in the name of its column.
+    fn setting_spelling(&self, name: &str) -> String;
     /// Generates a name for an unnamed cursor.
     fn new_cursor_name(&self) -> String;
     /// Opens a cursor over a statement whose tables are already locked. `scroll` is `None` if neither SCROLL nor NO

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use rupg_analyze::figure_colname;
 use rupg_common::Result;
-use rupg_sql::nodes::{A_Expr_Kind, IndexElem, Node, PartitionElem, ResTarget};
+use rupg_sql::nodes::{A_Expr_Kind, FuncCall, IndexElem, Node, PartitionElem, ResTarget};
 
 use crate::parse::{
     in_lists::children,
@@ -20,6 +20,9 @@ use crate::parse::{
 
 /// The name of the marker function.
 pub(crate) const MARKER: &str = "flaredb_collate";
+
+/// The built-in functions that treat an argument of the type `unknown` differently from a `text`.
+const TYPE_READERS: [&str; 6] = ["pg_typeof", "pg_column_size", "to_json", "to_jsonb", "json_agg", "jsonb_agg"];
 
 /// Returns false if the text certainly has no COLLATE clause and no marker. This only saves work.
 pub(crate) fn may_have_clause(text: &str) -> bool {
@@ -110,6 +113,25 @@ fn is_named_by_operand(value: Option<&Node>) -> bool {
     }
 }
 
+/// If a call of one of the [`TYPE_READERS`] has an untyped literal as its argument, returns the locations of the
+/// literal's COLLATE clauses.
+fn untyped_clauses(call: &FuncCall) -> Vec<i32> {
+    let name = Vec::from_iter(call.funcname.iter().flatten().filter_map(|part| match part {
+        Node::String(part) => Some(&**part),
+        _ => None,
+    }));
+    let ([name] | ["pg_catalog", name], [Some(argument)]) = (&name[..], &call.args[..]) else { return Vec::new() };
+    let (mut operand, mut clauses) = (argument, Vec::new());
+    while let Node::CollateClause(clause) = operand
+        && let Some(inner) = &clause.arg
+    {
+        clauses.push(clause.location);
+        operand = inner;
+    }
+    let is_untyped = matches!(operand, Node::A_Const(literal) if matches!(literal.val, None | Some(Node::String(_))));
+    if is_untyped && TYPE_READERS.contains(name) { clauses } else { Vec::new() }
+}
+
 /// Appends the children of a parse node that may contain expressions, also for DDL.
 fn parts<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
     match node {
@@ -155,6 +177,8 @@ pub(crate) enum LiteralType {
     Collatable(String),
     /// Any other type. As in PostgreSQL, the clause then has no effect.
     NotCollatable,
+    /// No type: the literal stays `unknown`. Its marker gets a third argument.
+    Unknown,
 }
 
 /// The types of the untyped operands of a statement's COLLATE clauses, by the locations of the clauses.
@@ -177,6 +201,9 @@ impl MarkerWriter<'_> {
         match node {
             Node::CollateClause(clause) => _ = self.clause(clause.location, clause.arg.as_ref()),
             Node::ResTarget(target) => _ = self.keep_name(target),
+            Node::FuncCall(call) => {
+                self.literal_types.extend(untyped_clauses(call).into_iter().map(|at| (at, LiteralType::Unknown)));
+            }
             Node::InsertStmt(insert) => {
                 let table =
                     insert.relation.as_ref().and_then(|own| own.relname.as_deref()).unwrap_or_default().to_owned();
@@ -194,14 +221,15 @@ impl MarkerWriter<'_> {
 
     fn clause(&mut self, location: i32, operand: Option<&Node>) -> Option<()> {
         let (keyword, first) = (self.tokens.at(location)?, self.tokens.at(start_of(operand?)?)?);
-        let cast = match self.literal_types.remove(&location) {
+        let (cast, flag) = match self.literal_types.remove(&location) {
             Some(LiteralType::NotCollatable) => {
                 let clause = self.tokens.span(keyword..name_at(&self.tokens, keyword + 1).end);
                 self.edits.replace(clause, " ".to_owned());
                 return Some(());
             }
-            Some(LiteralType::Collatable(name)) => format!("::{name}"),
-            None => String::new(),
+            Some(LiteralType::Collatable(name)) => (format!("::{name}"), ""),
+            Some(LiteralType::Unknown) => (String::new(), ",true"),
+            None => (String::new(), ""),
         };
         // The operand also includes the parentheses that were opened before its first token.
         let (mut depth, mut lowest) = (0_isize, 0);
@@ -209,22 +237,23 @@ impl MarkerWriter<'_> {
             depth += isize::from(self.tokens.word(at) == "(") - isize::from(self.tokens.word(at) == ")");
             lowest = lowest.min(depth);
         }
-        self.mark(first.checked_add_signed(lowest)?, keyword, cast);
+        self.mark(first.checked_add_signed(lowest)?, keyword, &cast, flag);
         Some(())
     }
 
-    /// Puts a marker around the tokens from `first` up to the keyword COLLATE, followed by the text `cast`.
-    fn mark(&mut self, first: usize, keyword: usize, cast: String) {
-        let (name, closing) = (name_at(&self.tokens, keyword + 1), self.closing(keyword));
+    /// Puts a marker around the tokens from `first` up to the keyword COLLATE, followed by the text `cast`. The text
+    /// `flag` ends the marker's arguments.
+    fn mark(&mut self, first: usize, keyword: usize, cast: &str, flag: &str) {
+        let (name, literal) = (name_at(&self.tokens, keyword + 1), self.name_literal(keyword));
         *self.openings.entry(self.tokens.span(first..first + 1).start).or_default() += 1;
-        self.edits.replace(self.tokens.span(keyword..name.end), cast + &closing);
+        self.edits.replace(self.tokens.span(keyword..name.end), format!("{cast},{literal}{flag})"));
     }
 
-    /// Returns the end of the marker for the clause that begins at token `keyword`.
-    fn closing(&self, keyword: usize) -> String {
+    /// Returns the name in the clause that begins at token `keyword`, as a string literal.
+    fn name_literal(&self, keyword: usize) -> String {
         let parts = parts_of(&self.tokens, name_at(&self.tokens, keyword + 1));
         let name = Vec::from_iter(parts.iter().map(|part| super::parsed::quoted(part))).join(".");
-        format!(",'{}')", name.replace('\'', "''"))
+        format!("'{}'", name.replace('\'', "''"))
     }
 
     /// Adds an alias to an output column that would otherwise be named after the marker.
@@ -267,7 +296,7 @@ impl MarkerWriter<'_> {
     /// Turns the COLLATE clause of a partition key into a marker around the key.
     fn partition_key(&mut self, key: &PartitionElem) -> Option<()> {
         let first = self.tokens.at(key.location).filter(|_| !key.collation.is_empty())?;
-        self.mark(first, self.tokens.until(first, &["collate"]), String::new());
+        self.mark(first, self.tokens.until(first, &["collate"]), "", "");
         Some(())
     }
 
@@ -484,6 +513,7 @@ mod tests {
             ("a || b COLLATE \"C\" < c", "a||m(b,'\"C\"')<c"),
             ("((a) || b) COLLATE s.x < c", "m(((a)||b),'s.x')<c"),
             ("text 'a' COLLATE x COLLATE y < c", "m(m(text'a','x'),'y')<c"),
+            ("pg_typeof('a' COLLATE x) = c", "pg_typeof(m('a','x',true))=c"),
             ("f((a)[1] COLLATE x)", "f(m((a)[1],'x'))"),
         ] {
             let text = format!("SELECT WHERE {condition}");

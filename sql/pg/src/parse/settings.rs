@@ -36,6 +36,13 @@ pub fn spelling(name: &str) -> &str {
         .unwrap_or(name)
 }
 
+/// Returns a setting's name in lower case, unless it is a custom setting, which keeps its spelling.
+pub fn folded_name(name: &str) -> String {
+    let lower = name.to_ascii_lowercase();
+    let is_custom = lower.split_once('.').is_some_and(|(prefix, _)| !matches!(prefix, "flaredb" | "plpgsql"));
+    if is_custom { name.to_owned() } else { lower }
+}
+
 /// Returns the name of the setting that a SHOW statement asks for, or `all`. `None` for any other statement.
 pub fn shown_setting(parsed: &ParsedStatement) -> Option<&str> {
     if let Node::VariableShowStmt(show) = &parsed.node { show.name.as_deref() } else { None }
@@ -63,7 +70,7 @@ fn routine_clauses(statement: &Node) -> Vec<&VariableSetStmt> {
 /// A parsed SET or RESET: a setting's name and its new value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
-    /// The setting's name in lower case, or `None` for RESET ALL.
+    /// The setting's name as [`folded_name`] gives it, or `None` for RESET ALL.
     pub name: Option<String>,
     /// The setting's new value, or `None` to restore its default.
     pub value: Option<String>,
@@ -86,7 +93,7 @@ impl Assignment {
         if set.kind == VariableSetKind::VAR_SET_CURRENT {
             return Err(not_yet("SET … FROM CURRENT"));
         }
-        let name = set.name.as_deref().map(str::to_ascii_lowercase);
+        let name = set.name.as_deref().map(folded_name);
         let is_name_list = name.as_deref().is_some_and(|name| NAME_LISTS.contains(&name));
         let word = |node: &Node| match (node, constant(node)) {
             (_, Some(Node::String(item))) if is_name_list => Ok(quoted(item)),

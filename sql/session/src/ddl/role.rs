@@ -291,7 +291,7 @@ fn set_default(
     // RESET ALL by a non-superuser keeps the defaults that only a superuser may change.
     let is_meant = |known: &SettingDefault| {
         (known.role, known.database) == (role, database)
-            && name.as_ref().is_none_or(|name| *name == known.name)
+            && name.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(&known.name))
             && (catalog.is_superuser() || !needs_superuser(&known.name))
     };
     match (name.clone().zip(value.clone()), roles.defaults.iter().position(is_meant)) {

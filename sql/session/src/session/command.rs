@@ -23,7 +23,7 @@ use super::{
     portal::{Portal, PreparedStatement, RunningStatement, Tag, no_statement},
     session_functions::is_transaction_mode,
     setting_descriptions::short_description,
-    settings::{ROLE, SESSION_AUTHORIZATION, Settings, written},
+    settings::{ROLE, SESSION_AUTHORIZATION, Settings},
     step::{RowBatch, RowShape},
     transaction::State,
 };
@@ -280,7 +280,7 @@ impl Session {
     pub(super) fn set_transaction_mode(&mut self, name: &str, value: &str, applies: bool) -> SqlResult<()> {
         let mut checked = Settings::default();
         checked.set(name, value)?;
-        match written(name) {
+        match checked.spelling(name).as_str() {
             _ if !applies => Ok(()),
             "transaction_isolation" => self.set_isolation(Isolation::named(checked.show(name)?)?),
             "transaction_read_only" => self.set_read_only(checked.is_on(name)),
@@ -291,14 +291,14 @@ impl Session {
     fn show(&mut self, variable: &[Ident]) -> SqlResult<RunningStatement> {
         let name = show_name(variable);
         let runs = self.gateway.planner_runs().to_string();
-        let rows: Vec<Vec<Datum>> = match name.as_str() {
+        let rows: Vec<Vec<Datum>> = match name.to_lowercase().as_str() {
             "all" => {
                 let description = |name: &str| short_description(name).map_or(Datum::Null, Datum::text);
                 let row = |(name, value): (&str, &str)| vec![Datum::text(name), Datum::text(value), description(name)];
                 self.seen_settings()?.all().map(row).collect()
             }
             "flaredb.planner_runs" => vec![vec![Datum::text(runs)]],
-            name => vec![vec![Datum::text(self.seen_settings()?.show(name)?)]],
+            _ => vec![vec![Datum::text(self.seen_settings()?.show(name)?)]],
         };
         Ok(self.text_rows("SHOW", rows))
     }
@@ -847,24 +847,24 @@ fn level_name(level: &TransactionIsolationLevel) -> &'static str {
 }
 
 /// Returns the result columns of a SHOW statement; `None` for any other statement.
-pub(super) fn command_fields(statement: &Statement) -> Option<Arc<[Field]>> {
+pub(super) fn command_fields(statement: &Statement, settings: &Settings) -> Option<Arc<[Field]>> {
     match statement {
         Statement::ShowVariable { variable } => {
             let name = show_name(variable);
-            if name == "all" {
+            if name.eq_ignore_ascii_case("all") {
                 return Some(Arc::new(
                     ["name", "setting", "description"].map(|name| Field::computed(name, PgType::Text)),
                 ));
             }
-            Some(Arc::new([Field::computed(written(&name), PgType::Text)]))
+            Some(Arc::new([Field::computed(settings.spelling(name), PgType::Text)]))
         }
         _ => None,
     }
 }
 
 /// Returns the name of the setting that a SHOW statement asks for.
-fn show_name(variable: &[Ident]) -> String {
-    variable.first().map(|name| name.value.to_lowercase()).unwrap_or_default()
+fn show_name(variable: &[Ident]) -> &str {
+    variable.first().map_or("", |name| name.value.as_str())
 }
 
 /// Returns error 0A000 for a statement that is not implemented.

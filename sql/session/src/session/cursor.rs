@@ -160,7 +160,7 @@ impl Session {
             Command::Fetch(fetch) if !fetch.moves => self.portals.get(&fetch.name)?.plan.fields.clone(),
             Command::Sql(statement) => {
                 let Statement::Execute { name: Some(name), .. } = &**statement else {
-                    return command_fields(statement);
+                    return command_fields(statement, &self.settings);
                 };
                 self.statements.get(&relation_name(name).ok()?.name)?.plan.fields.clone()
             }

@@ -51,7 +51,7 @@ impl Session {
                 (None, Some(_)) => "user",
                 (None, None) => "global",
             };
-            sources.insert(default.name.clone(), source);
+            sources.insert(default.name.to_lowercase(), source);
         }
         for (name, value) in start_options::all(&startup.parameters)? {
             self.check_setting_privilege(&name, self.settings.actor().user)?;

@@ -296,6 +296,10 @@ impl StatementHost for SessionHost<'_> {
         })
     }
 
+    fn setting_spelling(&self, name: &str) -> String {
+        self.session.borrow().settings.spelling(name)
+    }
+
     fn cursor_statement(&self, name: &str) -> pg::Result<Arc<dyn AsRef<pg::Statement>>> {
         Ok(self.session.borrow().cursor_query(name).map_err(outside)?)
     }

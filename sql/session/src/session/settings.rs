@@ -262,6 +262,8 @@ pub struct Settings {
     start: Arc<StoredValues>,
     /// `pg_settings.source` of each setting that got a value at login, by its name in lower case.
     start_sources: Arc<BTreeMap<String, &'static str>>,
+    /// How each custom setting with a capital letter was first spelled, by its name in lower case.
+    spellings: Arc<BTreeMap<String, String>>,
     /// The settings for the input and output formats of values.
     pub format: FormatSettings,
     /// The parsed search path.
@@ -398,15 +400,6 @@ enum SettingSlot {
 static PLACES: LazyLock<HashMap<&'static str, usize>> =
     LazyLock::new(|| ROWS.iter().enumerate().map(|(at, row)| (row.name, at)).collect());
 
-/// Returns a setting's name as SHOW's column header spells it: `DateStyle` for `datestyle`.
-pub(super) fn written(name: &str) -> &str {
-    match place(name) {
-        Ok(SettingSlot::BuiltIn(at)) => ROWS[at].name,
-        Ok(SettingSlot::Ignored(idle)) => idle.name,
-        _ => name,
-    }
-}
-
 fn place(name: &str) -> SqlResult<SettingSlot> {
     // `SET TIME ZONE` and old clients spell this name differently.
     let name = if name.eq_ignore_ascii_case("timezone") { "TimeZone" } else { name };
@@ -462,6 +455,7 @@ impl Default for Settings {
             values,
             start,
             start_sources: Arc::default(),
+            spellings: Arc::default(),
             format,
             path,
             typed,
@@ -575,6 +569,23 @@ impl Settings {
         let reported = ROWS.iter().zip(&self.values.rows).filter(|(row, _)| row.reported);
         reported.map(|(row, value)| (row.name.to_owned(), value.clone())).collect()
     }
+    /// Returns a setting's name as SHOW's column header spells it: `DateStyle` for `datestyle`.
+    pub(super) fn spelling(&self, name: &str) -> String {
+        match place(name) {
+            Ok(SettingSlot::BuiltIn(at)) => ROWS[at].name.to_owned(),
+            Ok(SettingSlot::Ignored(idle)) => idle.name.to_owned(),
+            Ok(SettingSlot::Custom(key)) => self.spellings.get(&key).cloned().unwrap_or(key),
+            Err(_) => name.to_lowercase(),
+        }
+    }
+    /// Stores the value of the custom setting `key`. A new one keeps the spelling of `name` for the whole session.
+    fn store_custom(&mut self, key: String, name: &str, value: String) {
+        if name != key && !self.values.own.contains_key(&key) && pg::extensions::default_setting(&key).is_none() {
+            Arc::make_mut(&mut self.spellings).insert(key.clone(), pg::settings::folded_name(name));
+        }
+        Arc::make_mut(&mut self.values).own.insert(key, value);
+        self.tell_extensions();
+    }
     /// Returns a setting's value as SHOW prints it. Fails with 42704 for an unknown setting.
     pub fn show(&self, name: &str) -> SqlResult<&str> {
         match place(name)? {
@@ -626,27 +637,23 @@ impl Settings {
                 let value = self.checked(&ROWS[at], value)?;
                 Ok(self.store(at, value))
             }
-            SettingSlot::Custom(name)
-                if let Some(value) = pg::extensions::vector_index::checked_setting(&name, value) =>
-            {
-                Arc::make_mut(&mut self.values).own.insert(name, value?);
-                self.tell_extensions();
+            SettingSlot::Custom(key) if let Some(value) = pg::extensions::vector_index::checked_setting(&key, value) => {
+                self.store_custom(key, name, value?);
                 Ok(None)
             }
-            SettingSlot::Custom(name) => {
-                if self.values.own.len() >= MAX_CUSTOM && !self.values.own.contains_key(&name) {
+            SettingSlot::Custom(key) => {
+                if self.values.own.len() >= MAX_CUSTOM && !self.values.own.contains_key(&key) {
                     let message = format!("a session has at most {MAX_CUSTOM} settings of its own");
                     return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
                 }
                 let is_choice = |choice: &&str| value.eq_ignore_ascii_case(choice);
-                if name == VARIABLE_CONFLICT && !["", "error", "use_variable", "use_column"].iter().any(is_choice) {
-                    return Err(invalid(&name, value).with_hint("Available values: error, use_variable, use_column."));
+                if key == VARIABLE_CONFLICT && !["", "error", "use_variable", "use_column"].iter().any(is_choice) {
+                    return Err(invalid(&key, value).with_hint("Available values: error, use_variable, use_column."));
                 }
-                if pg::extensions::default_setting(&name).is_some() {
-                    check_threshold(&name, value)?;
+                if pg::extensions::default_setting(&key).is_some() {
+                    check_threshold(&key, value)?;
                 }
-                Arc::make_mut(&mut self.values).own.insert(name, value.to_owned());
-                self.tell_extensions();
+                self.store_custom(key, name, value.to_owned());
                 Ok(None)
             }
             SettingSlot::Ignored(idle) if idle.is_fixed() => Err(unchangeable(idle.name)),
@@ -675,11 +682,10 @@ impl Settings {
                 let value = self.start.rows[at].clone();
                 Ok(self.store(at, value))
             }
-            SettingSlot::Custom(name) => {
-                let value = self.start.own.get(&name).cloned();
-                let value = value.or_else(|| pg::extensions::default_setting(&name).map(str::to_owned));
-                Arc::make_mut(&mut self.values).own.insert(name, value.unwrap_or_default());
-                self.tell_extensions();
+            SettingSlot::Custom(key) => {
+                let value = self.start.own.get(&key).cloned();
+                let value = value.or_else(|| pg::extensions::default_setting(&key).map(str::to_owned));
+                self.store_custom(key, name, value.unwrap_or_default());
                 Ok(None)
             }
             SettingSlot::Ignored(idle) => {

@@ -14,7 +14,7 @@ use crate::{
     catalog::collations::not_collatable,
     collation::{Collation, Collator, DEFAULT, is_row, scalar_type},
     extensions::base_type,
-    oids::{OWN_FUNCTIONS, object_of},
+    oids::object_of,
     parse::{collate, parsed::not_yet, walk::clauses_mut},
 };
 
@@ -385,7 +385,7 @@ impl<'a> CollationPass<'a> {
     fn expr(&mut self, expr: &mut Expr) -> Result<ExprCollation> {
         let of = expr.ty;
         let inputs = match &mut expr.kind {
-            ExprKind::Func(call) if call.oid == OWN_FUNCTIONS + runtime::MARKER => return self.marker(expr),
+            ExprKind::Func(call) if runtime::is_marker(call.oid) => return self.marker(expr),
             ExprKind::Var(var) => {
                 let own = self.variable(*var).unwrap_or_else(|| self.of_type(of));
                 expr.typmod = own.type_mod.unwrap_or(expr.typmod);
@@ -479,6 +479,7 @@ impl<'a> CollationPass<'a> {
     /// parameter or the variable of a function its implicit collation.
     fn marker(&mut self, expr: &mut Expr) -> Result<ExprCollation> {
         let ExprKind::Func(call) = &mut expr.kind else { return Ok(ExprCollation::default()) };
+        call.args.truncate(2);
         let (Some(name), Some(mut operand)) = (call.args.pop(), call.args.pop()) else {
             return Err(Error::internal("a COLLATE clause without an operand"));
         };
@@ -488,7 +489,7 @@ impl<'a> CollationPass<'a> {
             Some(Value::Text(own)) if let Ok(own) = own.parse() => {
                 self.names.collation(own).map_or(inner.strength, CollationState::Implicit)
             }
-            _ if self.names.type_collation(operand.ty).is_none() => {
+            _ if operand.ty != oid::UNKNOWN && self.names.type_collation(operand.ty).is_none() => {
                 return Err(not_collatable(operand.ty).with_position(at));
             }
             name => {

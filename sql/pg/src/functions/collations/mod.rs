@@ -144,7 +144,7 @@ pub(crate) fn mark_parameters(query: &mut Query, collation: u32) {
 fn is_affected(query: &Query, names: &AnalyzerCatalog) -> bool {
     let mut is_affected = |expr: &Expr, _| {
         let ExprKind::Func(call) = &expr.kind else { return None };
-        (call.oid == OWN_FUNCTIONS + runtime::MARKER
+        (runtime::is_marker(call.oid)
             || call.oid == COLLATION_FOR
             || overrides::uses_collation(call.oid)
             || lower::string_body_parameters(call.oid, names).is_some())

@@ -24,13 +24,15 @@ pub(super) const LEAST: u32 = KEY_FUNCTION + 6;
 pub(super) const REFUSAL: u32 = KEY_FUNCTION + 7;
 /// The made-up oid of the function that is like [`REFUSAL`], but fails with 42P22 instead of 0A000.
 pub(super) const CONFLICT: u32 = KEY_FUNCTION + 8;
+/// The made-up oid of the marker with a third argument, which leaves a literal its type `unknown`.
+const UNTYPED_MARKER: u32 = KEY_FUNCTION + 9;
 
 type Implementation = fn(&Call<'_>, &[Value]) -> Result<Value>;
 /// Computes a function from its two arguments and its result type. Returns `None` if the [`Implementation`] must do it.
 type FastImplementation = fn(&Value, &Value, u32) -> Option<Value>;
 
 /// The oid, the name that EXPLAIN shows, and the implementation of each function.
-const FUNCTIONS: [(u32, &str, Implementation); 9] = [
+const FUNCTIONS: [(u32, &str, Implementation); 10] = [
     (KEY_FUNCTION, "collation_key", |call, all| unary(call, all, Collator::keyed)),
     (PREFIX_FUNCTION, "with_sort_key", |call, all| unary(call, all, Collator::prefixed)),
     (UNPREFIXED, "without_sort_key", |call, all| unary(call, all, Collator::unprefixed)),
@@ -40,7 +42,13 @@ const FUNCTIONS: [(u32, &str, Implementation); 9] = [
     (LEAST, "least", |call, all| extreme(call, all, <[u8]>::lt)),
     (REFUSAL, "refusal", |_, all| Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message(all)))),
     (CONFLICT, "collation_conflict", |_, all| Err(indeterminate(message(all)))),
+    (UNTYPED_MARKER, collate::MARKER, |_, all| Ok(all.first().cloned().unwrap_or(Value::Null))),
 ];
+
+/// Returns true if the function with this `pg_proc.oid` stands for a COLLATE clause.
+pub(super) fn is_marker(function: u32) -> bool {
+    matches!(function.checked_sub(OWN_FUNCTIONS), Some(MARKER | UNTYPED_MARKER))
+}
 
 /// Returns the implementation of the function with this made-up oid.
 pub(crate) fn body(function: u32) -> Option<Implementation> {
@@ -60,17 +68,20 @@ pub(crate) fn fast_path(function: u32, of: u32) -> Option<FastImplementation> {
     }
 }
 
-/// Returns the `pg_proc` rows of the functions, with `offset` added to their oids. Only the marker is in a schema.
+/// Returns the `pg_proc` rows of the functions, with `offset` added to their oids. Only the markers are in a schema.
 pub(crate) fn rows(offset: u32, lang: u32) -> impl Iterator<Item = ProcRow> {
     FUNCTIONS.into_iter().map(move |(function, name, _)| ProcRow {
         oid: offset + function,
         name,
-        namespace: if function == MARKER { PG_CATALOG } else { 0 },
+        namespace: if matches!(function, MARKER | UNTYPED_MARKER) { PG_CATALOG } else { 0 },
         strict: !matches!(function, NULL_IF | GREATEST | LEAST),
         leakproof: function == KEY_FUNCTION,
-        nargs: 2,
-        rettype: oid::ANYCOMPATIBLE,
-        argtypes: &[oid::ANYCOMPATIBLE, oid::TEXT],
+        nargs: if function == UNTYPED_MARKER { 3 } else { 2 },
+        rettype: if function == UNTYPED_MARKER { oid::UNKNOWN } else { oid::ANYCOMPATIBLE },
+        argtypes: match function {
+            UNTYPED_MARKER => &[oid::ANY, oid::TEXT, oid::BOOL],
+            _ => &[oid::ANYCOMPATIBLE, oid::TEXT],
+        },
         ..json_subscripts::row(offset, lang)
     })
 }

@@ -29,7 +29,6 @@ use crate::{
     parse::{
         parsed::{not_yet, parse, quoted, table_name},
         plpgsql::inline_code,
-        settings,
         walk::{each_node, visit},
     },
     routine::{
@@ -175,7 +174,7 @@ fn utility(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[TypedValue], m
             let text = match show.name.as_deref().unwrap_or_default() {
                 "all" => "SELECT name, setting, short_desc AS description FROM pg_catalog.pg_settings".to_owned(),
                 name => {
-                    let column = quoted(settings::spelling(name));
+                    let column = quoted(&frame.session()?.setting_spelling(name));
                     format!("SELECT pg_catalog.current_setting('{}') AS {column}", name.replace('\'', "''"))
                 }
             };
