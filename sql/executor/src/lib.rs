@@ -23,4 +23,5 @@ mod run;
 mod sorter;
 pub mod trigger;
 
+pub use operator::reversible::{Direction, forward_only};
 pub use run::Executor;

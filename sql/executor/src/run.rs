@@ -10,7 +10,10 @@ use table::{reader::Reader, spill::SpillSpace};
 use crate::{
     backend::Backend,
     execution::{Demand, Execution, ExecutionState, Input},
-    operator,
+    operator::{
+        self,
+        reversible::{Direction, ReversibleNode, forward_only},
+    },
 };
 
 /// One execution of a plan: the plan and the state of its operators. It does work only when a row is requested, so a
@@ -21,6 +24,8 @@ pub struct Executor {
     /// How many rows the caller will request. It is passed to the root operator when that starts, and is `None`
     /// afterwards.
     pending_start: Option<Demand>,
+    /// What runs instead of `root` after [`Executor::make_reversible`].
+    reversible_root: Option<Box<ReversibleNode>>,
     /// The state that the operators share.
     pub state: ExecutionState,
 }
@@ -30,7 +35,7 @@ impl Executor {
     /// how many rows the caller will request.
     pub fn new(plan: Arc<Plan>, parameters: Vec<Value>, reader: Reader, spill: SpillSpace, demand: Demand) -> Self {
         let state = ExecutionState::new(&plan, parameters, reader, spill, operator::create);
-        Executor { plan, root: Input::default(), pending_start: Some(demand), state }
+        Executor { plan, root: Input::default(), pending_start: Some(demand), reversible_root: None, state }
     }
 
     /// The plan that runs.
@@ -41,13 +46,46 @@ impl Executor {
     /// Computes the next row, available from [`Executor::row`]. Returns `false` at the end. After an error, drop the
     /// executor.
     pub fn next_row(&mut self, backend: &dyn Backend, runtime: &Runtime<'_>) -> SqlResult<bool> {
+        self.step(Direction::Forward, backend, runtime)
+    }
+
+    /// Like [`Executor::next_row`], in either direction. Going back fails with 55000 unless the executor is reversible
+    /// and has kept the row.
+    #[inline]
+    pub fn step(&mut self, direction: Direction, backend: &dyn Backend, runtime: &Runtime<'_>) -> SqlResult<bool> {
         // Forget the cached session settings: other statements may have changed them between two rows of a cursor.
         self.state.memo.forget_settings();
         let mut execution = Execution { plan: &self.plan, backend, runtime, state: &mut self.state };
+        if let Some(root) = &mut self.reversible_root {
+            return root.step(direction, self.pending_start.unwrap_or_default(), &mut execution);
+        }
+        if direction == Direction::Backward {
+            return Err(forward_only());
+        }
         if let Some(demand) = self.pending_start.take() {
             self.root.rescan(demand);
         }
         self.root.next(&self.plan.root, &mut execution)
+    }
+
+    /// Lets an executor that has not started run in both directions. It calls volatile functions again for each row
+    /// that it passes. With `kept_bytes`, it can go back only over its most recent rows, at least that many bytes. The
+    /// statement's functions must be registered on this thread.
+    pub fn make_reversible(&mut self, kept_bytes: Option<usize>) {
+        self.reversible_root = Some(Box::new(ReversibleNode::new(&self.plan.root, kept_bytes, &self.state.spill)));
+    }
+
+    /// Returns whether [`Executor::make_reversible`] was called.
+    pub fn is_reversible(&self) -> bool {
+        self.reversible_root.is_some()
+    }
+
+    /// Moves before the first row. Returns `false`, and does nothing, unless the executor is reversible and has kept
+    /// all rows.
+    pub fn rewind(&mut self) -> bool {
+        let Some(root) = self.reversible_root.as_mut().filter(|root| root.can_rewind()) else { return false };
+        root.rewind();
+        true
     }
 
     /// For EXPLAIN: asks the columnar engine for the operator tree of each columnar node that has not run, and stores

@@ -67,7 +67,7 @@ impl Operator for AppendState {
     }
 }
 
-fn surviving(node: &Append, execution: &mut Execution) -> SqlResult<Vec<usize>> {
+pub(super) fn surviving(node: &Append, execution: &mut Execution) -> SqlResult<Vec<usize>> {
     match &node.pruning {
         Some(pruning) => pruning.surviving(execution),
         None => Ok((0..node.branches.len()).collect()),

@@ -58,7 +58,7 @@ impl Operator for LimitState {
 }
 
 /// Evaluates OFFSET and LIMIT. Fails with 2201X for a negative OFFSET, and 2201W for a negative LIMIT.
-fn bounds(node: &Limit, execution: &mut Execution) -> SqlResult<(u64, Option<u64>)> {
+pub(super) fn bounds(node: &Limit, execution: &mut Execution) -> SqlResult<(u64, Option<u64>)> {
     let mut value = |bound: &Option<Scalar>, clause: &str, code: &'static str| -> SqlResult<Option<u64>> {
         let Some(bound) = bound else { return Ok(None) };
         let rows = execution.eval(bound)?.as_i64().map(u64::try_from).transpose();
@@ -67,7 +67,7 @@ fn bounds(node: &Limit, execution: &mut Execution) -> SqlResult<(u64, Option<u64
     Ok((value(&node.offset, "OFFSET", "2201X")?.unwrap_or(0), value(&node.count, "LIMIT", "2201W")?))
 }
 
-fn input_demand(node: &Limit, (offset, count): (u64, Option<u64>), demand: Demand) -> Demand {
+pub(super) fn input_demand(node: &Limit, (offset, count): (u64, Option<u64>), demand: Demand) -> Demand {
     match count {
         Some(count) if node.ties.is_empty() => Demand::AtMost(offset + count),
         Some(count) => Demand::About(offset + count + 1),

@@ -17,6 +17,7 @@ mod nested_loop;
 mod project;
 mod project_set;
 mod recursive_union;
+pub(crate) mod reversible;
 mod row_buffer;
 mod scan;
 mod set_op;

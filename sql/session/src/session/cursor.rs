@@ -10,7 +10,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, Format, PgType},
 };
-use executor::plan_cache::CachedQuery;
+use executor::{forward_only, plan_cache::CachedQuery};
 use pg::{CursorMotion, Fetch};
 use sqlparser::ast::{CloseCursor, Statement};
 
@@ -23,7 +23,6 @@ use super::{
     },
     query::RunningQuery,
     query_portal::QueryRows,
-    scroll::forward_only,
 };
 use crate::{
     field::Field,
@@ -321,10 +320,15 @@ impl Session {
     pub(super) async fn materialize_cursors(&mut self) -> SqlResult<()> {
         let (catalog, pending) = (self.snapshot(), self.open(false)?.pending.clone());
         let unpublished = pending.as_ref().map_or(&[][..], |pending| &pending.unpublished);
-        self.materialize_where(|portal| portal.may_lock_ahead() || portal.still_reads(unpublished, &catalog)).await
+        let is_wanted = |portal: &Portal| portal.may_lock_ahead() || portal.still_reads(unpublished, &catalog);
+        self.materialize_where(is_wanted, Session::materialize).await
     }
 
-    async fn materialize_where(&mut self, is_wanted: impl Fn(&Portal) -> bool) -> SqlResult<()> {
+    async fn materialize_where(
+        &mut self,
+        is_wanted: impl Fn(&Portal) -> bool,
+        materialize: fn(&mut Session, &mut QueryRows) -> SqlResult<()>,
+    ) -> SqlResult<()> {
         // Search again after each cursor, because the functions in its query may have opened further cursors.
         loop {
             let found = self
@@ -335,7 +339,7 @@ impl Session {
             let Some(name) = found else { return Ok(()) };
             thread::enter().await?;
             self.with_portal(&name, |session, portal| {
-                portal.query_rows().map_or(Ok(()), |source| session.materialize(source))
+                portal.query_rows().map_or(Ok(()), |source| materialize(session, source))
             })?;
         }
     }
@@ -344,7 +348,8 @@ impl Session {
     /// rolls the transaction back.
     pub(super) async fn hold_cursors(&mut self) -> SqlResult<()> {
         if self.transaction.check().is_ok() && self.portals.values().any(|portal| portal.hold == HoldState::Wanted) {
-            if let Err(error) = Box::pin(self.materialize_where(|portal| portal.hold == HoldState::Wanted)).await {
+            let is_wanted = |portal: &Portal| portal.hold == HoldState::Wanted;
+            if let Err(error) = Box::pin(self.materialize_where(is_wanted, Session::materialize_for_hold)).await {
                 self.end_portals();
                 self.rollback();
                 return Err(error);

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use catalog::{error::SqlResult, types::Format};
 use executor::{
+    Direction,
     execution::Demand,
+    forward_only,
     plan_cache::{CachedPlan, CachedQuery},
 };
 use pg::{CursorMotion, Value, WriteKind};
@@ -20,7 +22,7 @@ use super::{
     output::RowBuffer,
     portal::{Portal, RuleRows, RunningStatement, Source, Tag},
     query::{QueryOptions, RunningQuery},
-    scroll::{CursorRows, forward_only},
+    scroll::CursorRows,
 };
 use crate::plan::QueryStatement;
 
@@ -30,7 +32,7 @@ const CURSOR_ROWS: u64 = 1000;
 /// A portal's source of rows from the executor: the running query, and the rows that it has already produced.
 pub(super) struct QueryRows {
     pub query: Arc<CachedQuery>,
-    /// The running query; `None` once it has returned all its rows.
+    /// The running query; `None` once it has returned all its rows, unless its executor is reversible.
     pub running: Option<RunningQuery>,
     pub rows: CursorRows,
     /// For a cursor within its transaction: its plan and its view of the tables, which WHERE CURRENT OF consults.
@@ -49,18 +51,32 @@ impl QueryRows {
     /// Creates the source of a cursor over `query`, which runs as `running`. `scroll` is an explicit SCROLL or NO SCROLL.
     pub(super) fn of_cursor(
         query: Arc<CachedQuery>,
-        running: RunningQuery,
+        mut running: RunningQuery,
         scroll: Option<bool>,
         space: &SpillSpace,
     ) -> Self {
         let plan = Arc::clone(running.executor.plan());
-        let rows = CursorRows::of_cursor(scroll, query.statement(), &plan, space);
+        let rows = CursorRows::of_cursor(scroll, query.statement(), &mut running.executor, space);
         QueryRows { query, rows, scan: Some(Box::new((plan, running.reader().clone()))), running: Some(running) }
     }
 
     /// Returns whether no row is left to fetch.
     fn is_at_end(&self) -> bool {
-        self.running.is_none() && self.rows.position() >= self.rows.count()
+        self.rows.position() + u64::from(self.running.is_none()) > self.rows.count()
+    }
+
+    /// Returns whether the cursor moves by running its query in either direction, instead of over stored rows.
+    fn is_reversible(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| running.executor.is_reversible())
+    }
+
+    /// Moves a reversible cursor before its first row without computing any. Returns `false` if that is not possible.
+    fn rewind(&mut self) -> bool {
+        let has_rewound = self.running.as_mut().is_some_and(|running| running.executor.rewind());
+        if has_rewound {
+            self.rows.follow(Direction::Backward, false);
+        }
+        has_rewound
     }
 }
 
@@ -194,6 +210,9 @@ impl Session {
         left: &mut i64,
         buffer: &mut RowBuffer,
     ) -> SqlResult<()> {
+        if source.is_reversible() {
+            return self.read_reversible(source, left, buffer);
+        }
         let (width, QueryRows { running, rows, .. }) = (source.query.column_types.len(), source);
         if *left < 0 && !rows.is_scrollable() {
             return Err(forward_only());
@@ -225,6 +244,39 @@ impl Session {
         if std::mem::take(left) > 0 { rows.move_to(rows.count() + 1) } else { Ok(()) }
     }
 
+    /// Like [`Session::read_rows`], for a cursor whose executor is reversible.
+    fn read_reversible(&mut self, source: &mut QueryRows, left: &mut i64, buffer: &mut RowBuffer) -> SqlResult<()> {
+        let QueryRows { query, running: Some(running), rows, .. } = source else { return Ok(()) };
+        let (width, direction) =
+            (query.column_types.len(), if *left < 0 { Direction::Backward } else { Direction::Forward });
+        self.with_executor(running, |executor, host, runtime| {
+            while *left != 0 {
+                let is_on_row = executor.step(direction, host, runtime)?;
+                rows.follow(direction, is_on_row);
+                *left = if is_on_row { *left - left.signum() } else { 0 };
+                rows.set_address(executor.row().skip(width).cloned());
+                if is_on_row && !buffer.push(executor.row().take(width).cloned()) {
+                    break;
+                }
+            }
+            Ok(())
+        })?;
+        self.checked()
+    }
+
+    /// Moves a cursor to a position that it has passed. As in PostgreSQL, a reversible one that `may_rewind` starts
+    /// over if the position is in the first half of the rows behind it.
+    fn return_to(&mut self, source: &mut QueryRows, position: u64, may_rewind: bool) -> SqlResult<()> {
+        if !source.is_reversible() {
+            return source.rows.move_to(position);
+        }
+        if may_rewind && position <= source.rows.count() / 2 {
+            source.rewind();
+        }
+        let distance = position.cast_signed() - source.rows.position().cast_signed();
+        self.skip_rows(source, distance).map(drop)
+    }
+
     /// Skips rows without returning them. Returns how many were skipped.
     pub(super) fn skip_rows(&mut self, source: &mut QueryRows, mut left: i64) -> SqlResult<u64> {
         let mut count = 0;
@@ -245,12 +297,14 @@ impl Session {
             CursorMotion::By(0) | CursorMotion::ToRelative(0) if !(1..=source.rows.count()).contains(&position) => {
                 return Ok(0);
             }
-            CursorMotion::By(0) | CursorMotion::ToRelative(0) => return source.rows.move_to(position - 1).map(|()| 1),
+            CursorMotion::By(0) | CursorMotion::ToRelative(0) => {
+                return self.return_to(source, position - 1, false).map(|()| 1);
+            }
             CursorMotion::By(count) => return Ok(count),
             CursorMotion::ToRelative(offset) => offset,
-            CursorMotion::To(0) => return source.rows.move_to(0).map(|()| 0),
+            CursorMotion::To(0) => return self.return_to(source, 0, true).map(|()| 0),
             CursorMotion::To(row @ 1..) if row as u64 <= position.max(source.rows.count()) => {
-                return source.rows.move_to(row as u64 - 1).map(|()| 1);
+                return self.return_to(source, row as u64 - 1, true).map(|()| 1);
             }
             CursorMotion::To(row @ 1..) => row - position as i64,
             CursorMotion::To(from_end) => self.skip_rows(source, i64::MAX).map(|_| from_end)?,
@@ -263,6 +317,10 @@ impl Session {
         if matches!(motion, CursorMotion::By(0) | CursorMotion::ToRelative(0)) {
             return Ok((1..=source.rows.count()).contains(&source.rows.position()).into());
         }
+        let rows_behind = source.rows.position().saturating_sub(1);
+        if motion == CursorMotion::By(-i64::MAX) && source.rewind() {
+            return Ok(rows_behind);
+        }
         let left = self.seek(source, motion)?;
         self.skip_rows(source, left)
     }
@@ -274,6 +332,20 @@ impl Session {
         self.finish_query(&mut running)?;
         self.return_sequence_values()?;
         self.checked()
+    }
+
+    /// Stores the rows of a cursor that outlives its transaction. As in PostgreSQL, a reversible one computes all of
+    /// them again.
+    pub(super) fn materialize_for_hold(&mut self, source: &mut QueryRows) -> SqlResult<()> {
+        let (position, is_at_end) = (source.rows.position(), source.is_at_end());
+        let has_rewound = source.rewind();
+        self.materialize(source)?;
+        if !has_rewound {
+            return Ok(());
+        }
+        source.rows.hold();
+        let end = source.rows.count() + 1;
+        source.rows.move_to(if is_at_end { end } else { position.min(end) })
     }
 
     /// Gives back the sequence values that the statement has reserved in advance but not used.

@@ -4,10 +4,12 @@
 //!   rows of the query, in order   discarded (`forgotten`) │ stored (`older`, `newer`) │ not computed yet
 //!   position: a row's number, from 1; 0 before the first row, and the row count plus one after the last
 //! ```
+//!
+//! A cursor that calls volatile functions again when it goes back stores no rows here. Its executor is reversible.
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::error::{SqlError, SqlResult};
+use executor::{Direction, Executor, forward_only};
 use pg::{Statement, Value, eval::value_bytes};
-use planner::plan::Plan;
 use table::spill::{RowStore, SpillSpace};
 
 /// A cursor with neither SCROLL nor NO SCROLL keeps its most recent rows for moving backward: between one and two times
@@ -35,12 +37,6 @@ pub(super) struct CursorRows {
     pub current_key: Option<Vec<u8>>,
 }
 
-/// Returns error 55000 for a backward move that the cursor cannot make.
-pub(super) fn forward_only() -> SqlError {
-    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
-        .with_hint("Declare it with SCROLL option to enable backward scan.")
-}
-
 impl CursorRows {
     pub fn new(scroll: Option<bool>, space: &SpillSpace) -> Self {
         CursorRows {
@@ -57,17 +53,33 @@ impl CursorRows {
         }
     }
 
-    /// Creates the rows of a cursor that runs `statement` by `plan`. `scroll` is an explicit SCROLL or NO SCROLL.
-    /// Without either, the plan decides whether the cursor can go back, as in PostgreSQL.
-    pub fn of_cursor(scroll: Option<bool>, statement: &Statement, plan: &Plan, space: &SpillSpace) -> Self {
+    /// Creates the rows of a cursor that runs `statement` in `executor`. `scroll` is an explicit SCROLL or NO SCROLL.
+    /// Without either, the plan decides whether the cursor can go back, as in PostgreSQL. Makes the executor
+    /// reversible if stored rows cannot serve for that.
+    pub fn of_cursor(scroll: Option<bool>, statement: &Statement, executor: &mut Executor, space: &SpillSpace) -> Self {
+        let plan = executor.plan();
         let runs_backward = scroll != Some(false) && plan.root.supports_backward_scan();
         let may_scroll = || !statement.locks_rows() && (runs_backward || statement.may_scroll_by_another_plan());
         let mut rows = CursorRows::new(scroll.or_else(|| (!may_scroll()).then_some(false)), space);
-        if runs_backward && !plan.root.is_repeatable {
+        if runs_backward && rows.is_scrollable() && !plan.root.is_repeatable {
             statement.recall_functions();
             rows.repeats_volatile_calls = plan.root.repeats_volatile_calls();
         }
+        if rows.repeats_volatile_calls {
+            executor.make_reversible(scroll.is_none().then_some(BACKWARD_BYTES));
+        }
         rows
+    }
+
+    /// Follows a step of a reversible executor, which has found a row or else has left the result.
+    pub fn follow(&mut self, direction: Direction, is_on_row: bool) {
+        (self.position, self.forgotten) = match (direction, is_on_row) {
+            (Direction::Forward, true) => (self.position + 1, self.position + 1),
+            (Direction::Forward, false) => (self.forgotten + 1, self.forgotten),
+            // A volatile condition may pass more rows on the way back.
+            (Direction::Backward, true) => (self.position.max(2) - 1, self.position.max(2) - 1),
+            (Direction::Backward, false) => (0, 0),
+        };
     }
 
     /// Notes that COMMIT has stored the remaining rows. If none was read before, no function would be called again.
@@ -129,14 +141,17 @@ impl CursorRows {
     }
 
     /// Moves the cursor to `position`. Fails with 55000 for a backward move of a NO SCROLL cursor, or to a row that is
-    /// no longer stored. Fails with 0A000 if the move would have to call a volatile function again.
+    /// no longer stored. Fails with 0A000 if the move would have to call a volatile function again, but the query has
+    /// been read to its end.
     pub fn move_to(&mut self, position: u64) -> SqlResult<()> {
+        if position < self.position && self.repeats_volatile_calls {
+            let feature =
+                "going back over calls of a volatile function in a cursor that was read to its end in advance";
+            let hint = "Declare the function STABLE, or put the query into a MATERIALIZED query of WITH.";
+            return Err(SqlError::unsupported(feature).with_hint(hint));
+        }
         if position < self.position && (!self.is_scrollable() || (self.forgotten > 0 && position <= self.forgotten)) {
             return Err(forward_only());
-        }
-        if position < self.position && self.repeats_volatile_calls {
-            let hint = "Declare the function STABLE, or put the query into a MATERIALIZED query of WITH.";
-            return Err(SqlError::unsupported("going back in a cursor that calls a volatile function").with_hint(hint));
         }
         self.position = position;
         Ok(())
@@ -155,6 +170,8 @@ impl CursorRows {
 
 #[cfg(test)]
 mod tests {
+    use catalog::error::SqlState;
+
     use super::*;
 
     /// Returns a cursor that is positioned on the last of 40 rows of 1 MiB each.

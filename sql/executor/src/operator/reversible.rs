@@ -1,0 +1,398 @@
+//! Runs a cursor's plan in both directions, and calls its volatile functions each time that it passes a row, as
+//! PostgreSQL does.
+//!
+//! ```text
+//!   Limit, Project, Filter, Append, Values    run again for each step, forward or backward
+//!   any node below the volatile calls         runs forward once, and its rows are stored
+//! ```
+
+use std::{cmp::Ordering, mem};
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use pg::tree::{ExprKind, is_volatile};
+use planner::plan::{Append, ColumnId, Limit, Node, NodeKind, Scalar, Values};
+use table::spill::{RecordStore, SpillSpace};
+
+use super::{append, limit};
+use crate::execution::{Demand, Execution, Input};
+
+/// The direction in which a cursor moves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// Towards the last row.
+    Forward,
+    /// Towards the first row.
+    Backward,
+}
+
+/// Returns error 55000 for a backward move that a cursor cannot make.
+pub fn forward_only() -> SqlError {
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
+        .with_hint("Declare it with SCROLL option to enable backward scan.")
+}
+
+/// A plan node with the state that it needs to run in both directions.
+pub(crate) enum ReversibleNode {
+    Stored(Box<StoredRows>),
+    /// `position` is the number of the current row, from 1.
+    Values {
+        values: Values,
+        position: usize,
+    },
+    Filter {
+        input: Box<ReversibleNode>,
+        conditions: Vec<Scalar>,
+    },
+    OneTimeFilter {
+        input: Box<ReversibleNode>,
+        conditions: Vec<Scalar>,
+        passes: Option<bool>,
+    },
+    Project {
+        input: Box<ReversibleNode>,
+        columns: Vec<(ColumnId, Scalar)>,
+    },
+    Limit(Box<ReversibleLimit>),
+    Append(Box<ReversibleAppend>),
+}
+
+impl ReversibleNode {
+    /// Creates the state of `node`, whose functions must be registered on this thread. With `kept_bytes`, only the most
+    /// recent rows stay stored: between one and two times that many bytes.
+    pub fn new(node: &Node, kept_bytes: Option<usize>, space: &SpillSpace) -> Self {
+        let reversible = |input: &Node| Self::new(input, kept_bytes, space);
+        let stored = |node: Node| Self::Stored(Box::new(StoredRows::new(node, kept_bytes, space)));
+        match &*node.kind {
+            _ if !node.repeats_volatile_calls() => stored(node.clone()),
+            NodeKind::Scan(_) | NodeKind::SystemScan(_) => {
+                let (scan, conditions) = split_scan(node.clone());
+                Self::Filter { input: Box::new(stored(scan)), conditions }
+            }
+            NodeKind::Columnar(scan) => reversible(&scan.row_plan),
+            NodeKind::Values(values) => Self::Values { values: values.clone(), position: 0 },
+            NodeKind::Filter(filter) => {
+                let (input, conditions) = (Box::new(reversible(&filter.input)), filter.conditions.clone());
+                match filter.is_one_time {
+                    true => Self::OneTimeFilter { input, conditions, passes: None },
+                    false => Self::Filter { input, conditions },
+                }
+            }
+            NodeKind::Project(project) => {
+                Self::Project { input: Box::new(reversible(&project.input)), columns: project.columns.clone() }
+            }
+            NodeKind::Limit(limit) => Self::Limit(Box::new(ReversibleLimit::new(limit, reversible(&limit.input)))),
+            NodeKind::Append(append) if append.merge_keys.is_empty() => Self::Append(Box::new(ReversibleAppend {
+                inputs: append.branches.iter().map(|branch| reversible(&branch.node)).collect(),
+                node: append.clone(),
+                branches: None,
+                current: 0,
+            })),
+            _ => stored(node.clone()),
+        }
+    }
+
+    /// Loads the next row in `direction` into the registers (value slots). Returns `false` beyond the last or the first
+    /// row. Fails with 55000 for a row that is no longer stored.
+    pub fn step(&mut self, direction: Direction, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
+        execution.tick()?;
+        match self {
+            Self::Stored(rows) => rows.step(direction, demand, execution),
+            Self::Values { values, position } => {
+                *position = moved(*position, direction, values.rows.len());
+                let Some(row) = position.checked_sub(1).and_then(|at| values.rows.get(at)) else { return Ok(false) };
+                for (column, scalar) in values.columns.iter().zip(row) {
+                    let value = execution.eval(scalar)?;
+                    execution.set(*column, value);
+                }
+                Ok(true)
+            }
+            Self::Filter { input, conditions } => {
+                while input.step(direction, demand.loose(), execution)? {
+                    if execution.passes(conditions)? {
+                        return Ok(true);
+                    }
+                }
+                Ok(false)
+            }
+            Self::OneTimeFilter { input, conditions, passes } => {
+                if passes.is_none() {
+                    *passes = Some(execution.passes(conditions)?);
+                }
+                Ok(*passes == Some(true) && input.step(direction, demand, execution)?)
+            }
+            Self::Project { input, columns } => {
+                if !input.step(direction, demand, execution)? {
+                    return Ok(false);
+                }
+                for (column, scalar) in columns.iter() {
+                    let value = execution.eval(scalar)?;
+                    execution.set(*column, value);
+                }
+                Ok(true)
+            }
+            Self::Limit(limit) => limit.step(direction, demand, execution),
+            Self::Append(append) => append.step(direction, demand, execution),
+        }
+    }
+
+    /// Returns whether the first rows are still stored.
+    pub fn can_rewind(&self) -> bool {
+        match self {
+            Self::Stored(rows) => rows.discarded == 0,
+            Self::Values { .. } => true,
+            Self::Filter { input, .. } | Self::OneTimeFilter { input, .. } | Self::Project { input, .. } => {
+                input.can_rewind()
+            }
+            Self::Limit(limit) => limit.input.can_rewind(),
+            Self::Append(append) => append.inputs.iter().all(Self::can_rewind),
+        }
+    }
+
+    /// Moves before the first row without computing anything.
+    pub fn rewind(&mut self) {
+        match self {
+            Self::Stored(rows) => rows.position = 0,
+            Self::Values { position, .. } => *position = 0,
+            Self::Filter { input, .. } | Self::Project { input, .. } => input.rewind(),
+            Self::OneTimeFilter { input, passes, .. } => {
+                *passes = None;
+                input.rewind();
+            }
+            Self::Limit(limit) => {
+                (limit.bounds, limit.position, limit.edge) = (None, 0, None);
+                limit.input.rewind();
+            }
+            Self::Append(append) => {
+                append.current = 0;
+                append.inputs.iter_mut().for_each(Self::rewind);
+            }
+        }
+    }
+}
+
+/// Returns the position after a step among `count` rows. It is 0 before the first, and `count + 1` after the last.
+fn moved(position: usize, direction: Direction, count: usize) -> usize {
+    match direction {
+        Direction::Forward => (position + 1).min(count + 1),
+        Direction::Backward => position.saturating_sub(1),
+    }
+}
+
+/// Takes the conditions out of a scan from the first one that may be volatile. The scan then outputs all its columns.
+fn split_scan(mut node: Node) -> (Node, Vec<Scalar>) {
+    let may_be_volatile = |condition: &Scalar| {
+        is_volatile(condition.expr())
+            || condition
+                .expr()
+                .find(0, &mut |part, _| matches!(part.kind, ExprKind::SubColumn(_)).then_some(()))
+                .is_some()
+    };
+    let (filter, columns) = match &mut *node.kind {
+        NodeKind::Scan(scan) => (&mut scan.filter, Vec::from_iter(scan.columns.iter().map(|own| own.0))),
+        NodeKind::SystemScan(scan) => (&mut scan.filter, Vec::from_iter(scan.columns.iter().map(|own| own.0))),
+        _ => return (node, Vec::new()),
+    };
+    let first = filter.iter().position(may_be_volatile).unwrap_or(filter.len());
+    let conditions = filter.split_off(first);
+    node.output.retain(|column| !columns.contains(column));
+    node.output.extend(columns);
+    (node, conditions)
+}
+
+/// A node that runs forward only, and the rows that it has returned: first those discarded, then `older` and `newer`.
+pub(crate) struct StoredRows {
+    node: Node,
+    /// The node's operator; `None` until it starts.
+    input: Option<Input>,
+    discarded: usize,
+    older: RecordStore,
+    newer: RecordStore,
+    newer_bytes: usize,
+    kept_bytes: Option<usize>,
+    /// The number of the current row, from 1.
+    position: usize,
+    record: Vec<u8>,
+}
+
+impl StoredRows {
+    fn new(node: Node, kept_bytes: Option<usize>, space: &SpillSpace) -> Self {
+        StoredRows {
+            node,
+            input: None,
+            discarded: 0,
+            older: RecordStore::new(space),
+            newer: RecordStore::new(space),
+            newer_bytes: 0,
+            kept_bytes,
+            position: 0,
+            record: Vec::new(),
+        }
+    }
+
+    fn step(&mut self, direction: Direction, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
+        let count = self.discarded + self.older.len() + self.newer.len();
+        self.position = moved(self.position, direction, count);
+        if self.position > count {
+            return self.read_new_row(demand, execution);
+        }
+        let Some(index) = self.position.checked_sub(self.discarded + 1) else {
+            return if self.discarded == 0 { Ok(false) } else { Err(forward_only()) };
+        };
+        let record = match index.checked_sub(self.older.len()) {
+            Some(index) => self.newer.get(index)?,
+            None => self.older.get(index)?,
+        };
+        let record = record.ok_or_else(|| SqlError::internal("a cursor has lost a row"))?;
+        execution.deserialize(&self.node.output, record).map(|()| true)
+    }
+
+    fn read_new_row(&mut self, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
+        let input = self.input.get_or_insert_with(|| {
+            let mut input = Input::default();
+            input.rescan(demand);
+            input
+        });
+        if !input.next(&self.node, execution)? {
+            return Ok(false);
+        }
+        if self.kept_bytes.is_some_and(|most| self.newer_bytes > most) {
+            (self.discarded, self.newer_bytes) = (self.discarded + self.older.len(), 0);
+            self.older.clear();
+            mem::swap(&mut self.older, &mut self.newer);
+        }
+        self.record.clear();
+        execution.serialize(&self.node.output, &mut self.record);
+        self.newer_bytes += size_of::<usize>() + self.record.len();
+        self.newer.push(&self.record).map(|()| true)
+    }
+}
+
+/// Where a LIMIT has stopped, beyond the last or the first of its rows.
+struct LimitEdge {
+    /// The direction of the step that found no row.
+    direction: Direction,
+    /// The row that the input is still on, which a step back returns without computing it again. `None` if the input
+    /// has left that row.
+    row: Option<Vec<u8>>,
+}
+
+/// The state of OFFSET and LIMIT.
+pub(crate) struct ReversibleLimit {
+    node: Limit,
+    input: ReversibleNode,
+    has_volatile_bounds: bool,
+    /// The values of OFFSET and LIMIT; `None` until the node starts.
+    bounds: Option<(u64, Option<u64>)>,
+    /// The number of the row that was returned last, from 1.
+    position: u64,
+    edge: Option<LimitEdge>,
+    /// WITH TIES: the key of the last row within the limit.
+    last_key: Vec<u8>,
+}
+
+impl ReversibleLimit {
+    fn new(node: &Limit, input: ReversibleNode) -> Self {
+        let has_volatile_bounds = node.offset.iter().chain(&node.count).any(|bound| is_volatile(bound.expr()));
+        let (node, last_key) = (node.clone(), Vec::new());
+        ReversibleLimit { node, input, has_volatile_bounds, bounds: None, position: 0, edge: None, last_key }
+    }
+
+    fn step(&mut self, direction: Direction, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
+        let bounds = match self.bounds {
+            Some(bounds) => bounds,
+            None => *self.bounds.insert(limit::bounds(&self.node, execution)?),
+        };
+        let demand = limit::input_demand(&self.node, bounds, demand);
+        let demand = if self.has_volatile_bounds { demand.loose() } else { demand };
+        if self.position == 0 && (direction == Direction::Backward || bounds.1 == Some(0)) {
+            return Ok(false);
+        }
+        if self.edge.as_ref().is_some_and(|edge| edge.direction == direction) {
+            return Ok(false);
+        }
+        match (self.edge.take(), direction) {
+            (Some(LimitEdge { row: Some(row), .. }), _) => {
+                execution.deserialize(&self.node.input.output, &row).map(|()| true)
+            }
+            (Some(_), _) => self.input.step(direction, demand, execution),
+            (None, Direction::Forward) => self.forward(bounds, demand, execution),
+            (None, Direction::Backward) if self.position == 1 => Ok(self.stop_on_row(direction, execution)),
+            (None, Direction::Backward) => {
+                self.position -= 1;
+                self.input.step(direction, demand, execution)
+            }
+        }
+    }
+
+    fn forward(
+        &mut self,
+        (offset, count): (u64, Option<u64>),
+        demand: Demand,
+        execution: &mut Execution,
+    ) -> SqlResult<bool> {
+        let has_ties = !self.node.ties.is_empty();
+        if !has_ties && count == Some(self.position) {
+            return Ok(self.stop_on_row(Direction::Forward, execution));
+        }
+        let (skipped, mut has_row) = (if self.position == 0 { offset } else { 0 }, true);
+        for _ in 0..=skipped {
+            has_row = self.input.step(Direction::Forward, demand, execution)?;
+            if !has_row {
+                break;
+            }
+        }
+        match count.filter(|_| has_row && has_ties).map(|count| (self.position + 1).cmp(&count)) {
+            Some(Ordering::Equal) => execution.encode_group(&self.node.ties, &mut self.last_key)?,
+            Some(Ordering::Greater) => {
+                let mut key = Vec::new();
+                execution.encode_group(&self.node.ties, &mut key)?;
+                has_row = key == self.last_key;
+            }
+            _ => {}
+        }
+        match has_row {
+            true => self.position += 1,
+            false => self.edge = Some(LimitEdge { direction: Direction::Forward, row: None }),
+        }
+        Ok(has_row)
+    }
+
+    /// Moves beyond the current row in `direction`, while the input stays on it. Returns `false`.
+    fn stop_on_row(&mut self, direction: Direction, execution: &Execution) -> bool {
+        let mut row = Vec::new();
+        execution.serialize(&self.node.input.output, &mut row);
+        self.edge = Some(LimitEdge { direction, row: Some(row) });
+        false
+    }
+}
+
+/// The state of an Append that reads its inputs (branches) one after another.
+pub(crate) struct ReversibleAppend {
+    node: Append,
+    inputs: Vec<ReversibleNode>,
+    /// The indexes of the inputs that partition pruning has left; `None` until the node starts.
+    branches: Option<Vec<usize>>,
+    /// The index into `branches` of the input that is being read.
+    current: usize,
+}
+
+impl ReversibleAppend {
+    fn step(&mut self, direction: Direction, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
+        if self.branches.is_none() {
+            self.branches = Some(append::surviving(&self.node, execution)?);
+        }
+        let branches = self.branches.as_deref().unwrap_or_default();
+        while let Some(&at) = branches.get(self.current) {
+            if self.inputs[at].step(direction, demand, execution)? {
+                execution.copy_from(&self.node.branches[at], self.node.columns.iter().copied());
+                return Ok(true);
+            }
+            match direction {
+                Direction::Forward if self.current + 1 < branches.len() => self.current += 1,
+                Direction::Backward if self.current > 0 => self.current -= 1,
+                _ => break,
+            }
+        }
+        Ok(false)
+    }
+}
