@@ -24,4 +24,5 @@ mod sorter;
 pub mod trigger;
 
 pub use operator::reversible::{Direction, forward_only};
+pub use operator::modify_table::check_replica_identities;
 pub use run::Executor;

@@ -252,7 +252,9 @@ impl CatalogSnapshot {
     pub fn creation_schema(&self, name: &RelationName, temporary: bool) -> SqlResult<String> {
         let missing =
             |schema: &str| SqlError::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist"));
-        let denied = |schema: &str| SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, format!("permission denied for schema {schema}"));
+        let denied = |schema: &str| {
+            SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, format!("permission denied for schema {schema}"))
+        };
         match name.schema.as_deref() {
             None | Some("pg_temp") if temporary => Ok(self.searched.temporary.to_string()),
             None if self.searched.begins_with_temporary => Ok(self.searched.temporary.to_string()),
