@@ -23,7 +23,7 @@ use super::{
     portal::{Portal, PreparedStatement, RunningStatement, Tag, no_statement},
     session_functions::is_transaction_mode,
     setting_descriptions::short_description,
-    settings::{ROLE, SESSION_AUTHORIZATION, Settings, written},
+    settings::{ROLE, SESSION_AUTHORIZATION, Settings},
     step::{RowBatch, RowShape},
     transaction::State,
 };
@@ -281,7 +281,7 @@ impl Session {
     pub(super) fn set_transaction_mode(&mut self, name: &str, value: &str, applies: bool) -> SqlResult<()> {
         let mut checked = Settings::default();
         checked.set(name, value)?;
-        match written(name) {
+        match checked.spelling(name).as_str() {
             _ if !applies => Ok(()),
             "transaction_isolation" => self.set_isolation(Isolation::named(checked.show(name)?)?),
             "transaction_read_only" => self.set_read_only(checked.is_on(name)),
@@ -292,14 +292,14 @@ impl Session {
     fn show(&mut self, variable: &[Ident]) -> SqlResult<RunningStatement> {
         let name = show_name(variable);
         let runs = self.gateway.planner_runs().to_string();
-        let rows: Vec<Vec<Datum>> = match name.as_str() {
+        let rows: Vec<Vec<Datum>> = match name.to_lowercase().as_str() {
             "all" => {
                 let description = |name: &str| short_description(name).map_or(Datum::Null, Datum::text);
                 let row = |(name, value): (&str, &str)| vec![Datum::text(name), Datum::text(value), description(name)];
                 self.seen_settings()?.all().map(row).collect()
             }
             "flaredb.planner_runs" => vec![vec![Datum::text(runs)]],
-            name => vec![vec![Datum::text(self.seen_settings()?.show(name)?)]],
+            _ => vec![vec![Datum::text(self.seen_settings()?.show(name)?)]],
         };
         Ok(self.text_rows("SHOW", rows))
     }
@@ -421,8 +421,7 @@ impl Session {
         }
         let (formats, is_paged, rule_rows) = (outer.formats.clone(), outer.is_paged, outer.rule_rows.clone());
         let mut portal = Portal { formats, is_paged, rule_rows, ..Portal::new(prepared, params) };
-        // A position would be one in the prepared text, which the client does not have at hand.
-        let started = self.start(&mut portal, single).await.map_err(SqlError::without_position);
+        let started = self.start(&mut portal, single).await;
         outer.rule_rows = portal.rule_rows;
         started
     }
@@ -434,8 +433,10 @@ impl Session {
         let types = prepare.types.iter().map(|name| crate::ddl::type_name::of_parameter(name, &catalog));
         let prepared = self.prepare_command(sql.clone(), command.clone(), types.collect::<SqlResult<_>>()?);
         // PostgreSQL shows the client's whole message as the text of a prepared statement.
-        let text = if self.is_in_function() { text.to_owned() } else { self.backend.current_query() };
-        self.keep_statement(&prepare.name, prepared.map_err(|error| error.shifted(*at))?, Some(&text))?;
+        let message = if self.is_in_function() { text.to_owned() } else { self.backend.current_query() };
+        let before = message.find(text).map_or(0, |start| message[..start].chars().count() as u32);
+        let prepared = prepared.map_err(|error| error.shifted(*at))?;
+        self.keep_statement(&prepare.name, PreparedStatement { sql_offset: before + *at, ..prepared }, Some(&message))?;
         Ok(RunningStatement::done("PREPARE"))
     }
 
@@ -858,24 +859,24 @@ fn level_name(level: &TransactionIsolationLevel) -> &'static str {
 }
 
 /// Returns the result columns of a SHOW statement; `None` for any other statement.
-pub(super) fn command_fields(statement: &Statement) -> Option<Arc<[Field]>> {
+pub(super) fn command_fields(statement: &Statement, settings: &Settings) -> Option<Arc<[Field]>> {
     match statement {
         Statement::ShowVariable { variable } => {
             let name = show_name(variable);
-            if name == "all" {
+            if name.eq_ignore_ascii_case("all") {
                 return Some(Arc::new(
                     ["name", "setting", "description"].map(|name| Field::computed(name, PgType::Text)),
                 ));
             }
-            Some(Arc::new([Field::computed(written(&name), PgType::Text)]))
+            Some(Arc::new([Field::computed(settings.spelling(name), PgType::Text)]))
         }
         _ => None,
     }
 }
 
 /// Returns the name of the setting that a SHOW statement asks for.
-fn show_name(variable: &[Ident]) -> String {
-    variable.first().map(|name| name.value.to_lowercase()).unwrap_or_default()
+fn show_name(variable: &[Ident]) -> &str {
+    variable.first().map_or("", |name| name.value.as_str())
 }
 
 /// Returns error 0A000 for a statement that is not implemented.
