@@ -31,6 +31,18 @@ CREATE VIEW list_sizes AS SELECT attname, array_length(most_common_vals, 1), pg_
   cardinality(most_common_freqs) FROM pg_stats s WHERE tablename = 'post';
 SELECT * FROM list_sizes ORDER BY 1;
 
+-- The lists follow a change of their type, and have the order of their collation.
+DROP VIEW list_sizes;
+ALTER TYPE mood RENAME VALUE 'sad' TO 'gloomy';
+ALTER TYPE pair ADD ATTRIBUTE z int;
+CREATE EXTENSION hstore;
+CREATE TABLE word (forms text[] COLLATE "en-US-x-icu", notes hstore[] DEFAULT '{a=>1}');
+INSERT INTO word VALUES ('{b,a}'), ('{C}'), ('{A,NULL}'), ('{a}');
+ANALYZE word;
+SELECT attname, most_common_vals, histogram_bounds, most_common_elems FROM pg_stats
+WHERE attname IN ('mood', 'moods', 'pair', 'forms') ORDER BY 1;
+SELECT to_json(most_common_vals), to_json(most_common_elems) FROM pg_stats WHERE attname = 'notes';
+
 -- A record stays until its column's type is set, or an analysis finds rows.
 CREATE TABLE item (a int, b int, c int);
 INSERT INTO item SELECT n, n % 2, n % 3 FROM generate_series(1, 9) n;

@@ -6,7 +6,7 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Array, Value};
 
 use super::collection::append_json;
-use crate::{Runtime, SessionSnapshot, compat::any_array};
+use crate::{Runtime, SessionSnapshot, compat::any_array, extensions::base_type::runtime::with_json_casts};
 
 /// Returns the `anyarray` with these values of the type `of`, or NULL if there are none. Arrays, and the values of a
 /// user's type, are listed by their texts and their JSON forms under the settings `facts`.
@@ -21,10 +21,11 @@ pub fn value_list(of: u32, values: Vec<Value>, facts: &SessionSnapshot) -> Resul
         return Ok(any_array::wrap(array_type, array(values)));
     }
     let (runtime, mut texts, mut documents) = (Runtime::for_type(facts, of), Vec::new(), Vec::new());
-    for value in &values {
+    for value in values {
         let mut json = String::new();
-        texts.push(Value::Text(runtime.output(of, value)?));
-        append_json(of, value, false, &runtime, &mut json)?;
+        texts.push(Value::Text(runtime.output(of, &value)?));
+        let (cast_type, value) = with_json_casts(of, value)?;
+        append_json(cast_type, &value, false, &runtime, &mut json)?;
         documents.push(Value::Text(json));
     }
     Ok(any_array::wrap_forms(array(texts), array(documents)))

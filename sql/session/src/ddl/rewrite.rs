@@ -25,7 +25,10 @@ use catalog::{
 };
 use kv::{ScanOptions, Txn};
 use table::{
-    codec::{TableCodec, Xmin, table::{alone, value_of}},
+    codec::{
+        TableCodec, Xmin,
+        table::{alone, value_of},
+    },
     expression::{Check, Expression, SharedEvaluator},
     write::{BulkWriter, ConflictCheck, Target, WriteOptions, target::Change},
 };
@@ -76,6 +79,15 @@ pub struct Rewrite {
 }
 
 impl Rewrite {
+    /// Returns each function that converts a column of `old`, with the oid of that column's type.
+    fn mappings(&self, old: &TableDescriptor) -> Vec<(u32, Mapping)> {
+        let mapping = |source: &Source| match source {
+            Source::Mapped(at, map) => Some((old.columns[*at].column_type.pg_type.oid(), Arc::clone(map))),
+            _ => None,
+        };
+        self.sources.iter().filter_map(mapping).collect()
+    }
+
     /// Returns whether snapshots taken before the rewrite still see the table's rows. If the rewrite computes new
     /// values, they see an empty table instead, as in PostgreSQL.
     fn keeps_visibility(&self) -> bool {
@@ -85,7 +97,11 @@ impl Rewrite {
 
 /// Converts the value that the column `old` has in rows that were stored before it was added. Returns it in the stored
 /// form of the column `new`.
-pub(super) fn missing_value(old: &ColumnDescriptor, new: &ColumnDescriptor, source: &Source) -> SqlResult<Option<Bytes>> {
+pub(super) fn missing_value(
+    old: &ColumnDescriptor,
+    new: &ColumnDescriptor,
+    source: &Source,
+) -> SqlResult<Option<Bytes>> {
     match (&old.missing, source) {
         (Some(stored), Source::Mapped(_, map)) => Ok(Some(alone(new, &map(&value_of(stored, old.column_type)?)?))),
         (stored, _) => Ok(stored.clone()),
@@ -129,12 +145,14 @@ pub async fn rewrite(
     for (at, _) in rewrite.sources.iter().enumerate().filter(|(_, source)| matches!(source, Source::Mapped(..))) {
         rewrite.new.annotate(AnnotationKind::Conversion, rewrite.new.columns[at].id, Some(storage_id.to_string()));
     }
+    let mappings = rewrite.mappings(old);
     transaction.backend.begins_progress("ALTER TABLE", old.id, 0);
     let mut copier =
         Copier::new((gateway, &transaction.backend), old, rewrite, transaction.settings.clone(), transaction.evaluator);
     let copied = async {
         copier.copy(&reader).await?;
         gateway.statistics().follow_rewrite(old, &copier.target.table).await?;
+        table::statistics::column::convert(gateway.client(), old, storage_id, &mappings).await?;
         if let Some(lock) = &transaction.late_lock {
             copier.follow(reader, lock).await?;
         }

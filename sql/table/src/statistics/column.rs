@@ -3,12 +3,14 @@
 //! As in PostgreSQL, a column keeps its record until an analysis replaces it, or until ALTER COLUMN TYPE changes a
 //! column that it is about. So the records outlast TRUNCATE and table rewrites, which copy them to the new storage id.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
+use bytes::Bytes;
 use catalog::{
     Table, TableDescriptor,
     annotation::AnnotationKind,
-    error::SqlResult,
+    error::{SqlError, SqlResult},
+    name::quoted,
     record,
     store::{self, COLUMN_STATISTICS, SAMPLES, SUMMARIES, statistics_key},
     system::indexes::{self, Index},
@@ -21,7 +23,8 @@ use proto::version::Feature;
 
 use super::{
     analysis::RowSample,
-    distribution::{DEFAULT_TARGET, Distribution},
+    distribution::{DEFAULT_TARGET, Distribution, is_text_array},
+    elements::element_type,
     object::{average_width, column_target, for_type, ranked},
     sample::{ColumnSummary, Summary},
 };
@@ -29,6 +32,9 @@ use crate::expression::{Evaluator, Expression};
 
 /// The maximum size of a table's records, in bytes. Records beyond it lose their lists of values.
 const MAX_STORED_BYTES: usize = 4 << 20;
+
+/// A function that converts a value to the binary format that its type has after ALTER TYPE.
+pub type Conversion = Arc<dyn Fn(&Datum) -> SqlResult<Datum> + Send + Sync>;
 
 /// The statistics of one column of a table or an index.
 #[derive(Clone, PartialEq, Message)]
@@ -92,7 +98,7 @@ impl ColumnRecord {
         (self.index, self.inherited, self.number)
     }
 
-    /// Returns numbers that change with the type or the binary format of any column that the record depends on. `None`
+    /// Returns numbers that change with the type of any column that the record depends on. `None`
     /// if its column or index was dropped.
     fn type_versions_in(&self, table: &TableDescriptor) -> Option<Vec<u64>> {
         let mut ids = BTreeSet::new();
@@ -105,14 +111,34 @@ impl ColumnRecord {
             ids.extend(texts.flat_map(|text| table.read_by(text)).map(|at| table.columns[at].id));
             ids.extend(index.columns.iter().map(|column| column.number));
         }
-        let mut versions = Vec::new();
+        let mut versions = Vec::<u64>::new();
         for (_, column) in table.visible().filter(|(_, column)| ids.contains(&column.id)) {
-            versions.push(u64::from(column.column_type.pg_type.oid()));
-            for kind in [AnnotationKind::TypeChange, AnnotationKind::Conversion] {
-                versions.push(table.annotation(kind, column.id).and_then(|text| text.parse().ok()).unwrap_or(0));
-            }
+            let changed = table.annotation(AnnotationKind::TypeChange, column.id).and_then(|text| text.parse().ok());
+            versions.extend([u64::from(column.column_type.pg_type.oid()), changed.unwrap_or(0_u64)]);
         }
         Some(versions)
+    }
+
+    /// Converts the listed values and elements.
+    fn convert(&mut self, conversion: &Conversion) -> SqlResult<()> {
+        let convert = |bytes: Vec<u8>| -> SqlResult<Vec<u8>> {
+            match conversion(&Datum::Other(Bytes::from(bytes)))? {
+                Datum::Other(converted) => Ok(converted.to_vec()),
+                _ => Err(SqlError::internal("a converted value has no binary format")),
+            }
+        };
+        for value in &mut self.distribution.values {
+            *value = convert(std::mem::take(value))?;
+        }
+        let Some(element) = element_type(self.type_oid) else { return Ok(()) };
+        for value in self.distribution.elements.iter_mut().flat_map(|elements| &mut elements.values) {
+            // The conversion takes arrays. The header has the number of dimensions, the flag for NULLs, the type of the
+            // elements, the length and the lower bound of the dimension, and the size of the only element.
+            let header = [1, 0, element, 1, 1, value.len() as u32].map(u32::to_be_bytes).concat();
+            let array = convert([&header[..], &value[..]].concat())?;
+            *value = array.get(header.len()..).unwrap_or_default().to_vec();
+        }
+        Ok(())
     }
 
     fn with_type_versions(mut self, table: &TableDescriptor) -> Self {
@@ -139,7 +165,12 @@ pub(super) fn describe_columns(
         }
         let of = column.column_type;
         let sampled = sample.rows.iter().map(|row| values::value(&row[at], of)).collect::<SqlResult<Vec<_>>>();
-        let order = (of.pg_type.oid(), column.collator);
+        // A descriptor has the collator only of a column whose keys need it.
+        let collator = match is_text_array(of.pg_type.oid()) {
+            true => Expression::computed(&quoted(&column.name), table).ok().and_then(|own| own.collator()),
+            false => column.collator,
+        };
+        let order = (of.pg_type.oid(), collator);
         let found = sampled.and_then(|sampled| ColumnRecord::new(&sampled, order, sample.total as f64, known, target));
         if let Ok(found) = found {
             let found = ColumnRecord { number: column.id, inherited: summary.is_none(), ..found };
@@ -268,18 +299,39 @@ pub(super) async fn commit(txn: &Txn) -> SqlResult<()> {
     }
 }
 
-/// Copies the records of tables that get new storage ids. Each of `moves` has the old id and the new one.
+/// Copies the records of the table `old` to the storage id `new`, and converts their values. Each of `conversions`
+/// comes with the oid of the type whose values it takes.
+pub async fn convert(client: &Client, old: &Table, new: u32, conversions: &[(u32, Conversion)]) -> SqlResult<()> {
+    if conversions.is_empty() {
+        return Ok(());
+    }
+    let txn = client.begin().await?;
+    let stored = txn.get_many(&[statistics_key(COLUMN_STATISTICS, old.storage_id)]).await?;
+    let [Some(stored)] = &stored[..] else { return Ok(()) };
+    let mut columns = valid_records(stored, old)?;
+    columns.retain_mut(|own| match conversions.iter().find(|(of, _)| *of == own.type_oid) {
+        Some((_, conversion)) => own.convert(conversion).is_ok(),
+        None => true,
+    });
+    txn.put(statistics_key(COLUMN_STATISTICS, new), record::versioned(&TableRecord { columns }))?;
+    commit(&txn).await
+}
+
+/// Copies the records of tables that get new storage ids, unless [`convert`] has done so. Each of `moves` has the old
+/// id and the new one.
 pub async fn copy(client: &Client, moves: &[(u32, u32)]) -> SqlResult<()> {
     if moves.is_empty() {
         return Ok(());
     }
-    let keys = Vec::from_iter(moves.iter().map(|(old, _)| statistics_key(COLUMN_STATISTICS, *old)));
+    let (old_ids, new_ids): (Vec<u32>, Vec<u32>) = moves.iter().copied().unzip();
+    let keys = Vec::from_iter(old_ids.iter().chain(&new_ids).map(|id| statistics_key(COLUMN_STATISTICS, *id)));
     let stored = client.begin().await?.get_many(&keys).await?;
-    for (at, records) in stored.into_iter().enumerate() {
-        let Some(records) = records else { continue };
-        let txn = client.begin().await?;
-        txn.put(statistics_key(COLUMN_STATISTICS, moves[at].1), records)?;
-        commit(&txn).await?;
+    for new in moves.len()..keys.len() {
+        if let (Some(records), None) = (&stored[new - moves.len()], &stored[new]) {
+            let txn = client.begin().await?;
+            txn.put(keys[new].clone(), records.clone())?;
+            commit(&txn).await?;
+        }
     }
     Ok(())
 }

@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use pg::{Value, collation::Collator};
+use pg::{Array, Value, collation::Collator, oid};
 use prost::Message;
 
 /// The rank of NULL. It sorts after all values.
@@ -17,10 +17,20 @@ pub(super) const MAX_VALUE_BYTES: usize = 1024;
 /// The maximum total size of the values in one list, in bytes. It shortens the lists of high statistics targets.
 pub(super) const MAX_LIST_BYTES: usize = 128 << 10;
 
+/// Returns whether the type is an array of texts that sort by their collation.
+pub(super) fn is_text_array(of: u32) -> bool {
+    matches!(pg::types::below_domains(of, -1).0, oid::TEXT_ARRAY | oid::VARCHAR_ARRAY)
+}
+
 /// Returns the bytes by which a value of the ordered type `of` sorts. The value must not be NULL.
 pub(super) fn sort_key(value: &Value, of: u32, collator: Option<Collator>) -> pg::Result<Vec<u8>> {
     match (value, collator) {
         (Value::Text(text), Some(collator)) => Ok(collator.key(text)),
+        (Value::Array(array), Some(collator)) if is_text_array(of) => {
+            let key = |item: &Option<Value>| Some(Value::Bytea(collator.key(item.as_ref()?.as_str()?)));
+            let keys = Array { dims: array.dims.clone(), values: array.values.iter().map(key).collect() };
+            pg::eval::stored_sort_key(oid::BYTEA_ARRAY, &Value::Array(Box::new(keys)))
+        }
         _ => pg::eval::stored_sort_key(of, value),
     }
 }

@@ -21,7 +21,7 @@ mod lower;
 pub mod members;
 pub(super) mod regoperator;
 mod retype;
-pub(super) mod runtime;
+pub(crate) mod runtime;
 
 use std::{
     collections::BTreeMap,

@@ -138,12 +138,16 @@ pub(super) fn json_type(of: u32) -> u32 {
 }
 
 fn json(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let mut value = value_at(arguments, 0);
+    with_json_casts(type_at(call, 0), value_at(arguments, 0)).map(|(_, value)| value)
+}
+
+/// Applies the casts of extensions' types to `json` within a value of the type `of`. Returns the new type and value.
+pub(crate) fn with_json_casts(of: u32, mut value: Value) -> Result<(u32, Value)> {
     let cast = |base: &BaseType, text: &str| {
         base.casts_to.iter().find(|(to, _)| *to == oid::JSON).map(|(_, cast)| cast(&Value::text(text))).transpose()
     };
-    forms::change_each(type_at(call, 0), &mut value, &cast, json_type)?;
-    Ok(value)
+    forms::change_each(of, &mut value, &cast, json_type)?;
+    Ok((json_type(of), value))
 }
 
 fn fold_wide(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
