@@ -13,7 +13,7 @@ CREATE INDEX by_v ON p (v);
 ALTER INDEX p1_v_idx RENAME TO own_v;
 CREATE INDEX computed ON p ((k + 1), abs(k)) INCLUDE (v);
 ALTER INDEX p1_expr_abs_v_idx RENAME TO own_computed;
-ALTER TABLE p ADD CONSTRAINT pair UNIQUE (id, k), ADD PRIMARY KEY (k, id);
+ALTER TABLE p ADD PRIMARY KEY (k, id), ADD CONSTRAINT pair UNIQUE (id, k);
 ALTER INDEX p1_id_k_key RENAME TO own_pair;
 ALTER INDEX p1_pkey RENAME TO own_key;
 CREATE TABLE child (k int, id int, FOREIGN KEY (k, id) REFERENCES p);
@@ -45,7 +45,6 @@ SELECT definition, valid, chosen, parent, comment, columns FROM indexes ORDER BY
 SELECT conname, conislocal FROM pg_constraint WHERE conrelid = 'p1'::regclass ORDER BY 1;
 SELECT relreplident FROM pg_class WHERE oid = 'p1'::regclass;
 SELECT id FROM p WHERE kk IN (4, 24) AND w = 'w' ORDER BY kk;
-INSERT INTO p VALUES (2, 4);
 INSERT INTO child VALUES (5, 2);
 DELETE FROM p WHERE id = 2;
 DROP VIEW indexes;

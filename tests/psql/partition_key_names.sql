@@ -17,6 +17,7 @@ UNION ALL SELECT 3, pg_get_expr(partexprs, partrelid, true) FROM pg_partitioned_
 UNION ALL SELECT 4, pg_get_partition_constraintdef('sad'::regclass)
 UNION ALL SELECT 5, pg_get_partition_constraintdef('rest'::regclass);
 SELECT text FROM shown ORDER BY n;
+SELECT partattrs, partcollation[4]::regcollation FROM pg_partitioned_table WHERE partrelid = 'keyed'::regclass;
 SET search_path = other;
 SELECT text FROM public.shown ORDER BY n;
 RESET search_path;

@@ -17,7 +17,10 @@ use crate::{
     catalog::{aliases, thread_types},
     collation::Collator,
     extensions::{base_type::forms, object_names},
-    functions::partition_classes::{hashed_pair, key_expressions, user_class},
+    functions::{
+        collations::{put_into_expression, runtime::is_marker},
+        partition_classes::{hashed_pair, key_expressions, user_class},
+    },
     oids::{id_of, object_of, oid_of},
     parse::parsed::{not_yet, parse, qualified},
     runtime::Runtime,
@@ -40,16 +43,28 @@ pub struct PartitionKey {
 impl AnalyzerCatalog {
     /// The partition key of a table; `None` for one that is not partitioned.
     pub fn partition_key(&self, id: u32) -> Option<PartitionKey> {
-        let key = self.catalog().relation(oid_of(id))?.partition_key.clone()?;
-        let (columns, classes, collations) = (key.attrs, key.classes, key.collations);
+        let table = self.catalog().relation(oid_of(id))?;
+        let key = table.partition_key.clone()?;
+        let (mut columns, classes, mut collations) = (key.attrs, key.classes, key.collations);
+        thread_types::include(self.types());
+        for ((column, collation), mut expr) in columns.iter_mut().zip(&mut collations).zip(key_expressions(table).ok()?)
+        {
+            *column = column_of(without_collate(&expr)).unwrap_or(0);
+            let derived = put_into_expression(&mut expr, table.oid, self).ok().and_then(|own| own.collation_oid());
+            *collation = derived.unwrap_or(*collation);
+        }
         Some(PartitionKey { strategy: key.strategy.code(), columns, classes, collations })
     }
 
     /// Deparses the expressions in a table's partition key (`partexprs`). Returns `None` if it has none.
     pub fn shown_partition_expressions(&self, id: u32, schemas: &[String]) -> Result<Option<crate::ShownExpression>> {
-        let key = self.catalog().relation(oid_of(id)).and_then(|table| table.partition_key.as_ref());
-        let stored = key.and_then(|key| key.exprs.as_deref());
-        stored.map(|stored| self.shown_expression(stored, oid_of(id), schemas)).transpose()
+        let keys = self.catalog().relation(oid_of(id)).map(key_expressions).transpose()?.unwrap_or_default();
+        let computed = keys.iter().map(without_collate).filter(|key| column_of(key).is_none());
+        let computed = Vec::from_iter(computed.cloned());
+        if computed.is_empty() {
+            return Ok(None);
+        }
+        self.shown_expression(&node::write_list(&computed)?, oid_of(id), schemas).map(Some)
     }
 
     /// Attaches an existing table as a partition, without checks. `bound` is the text that
@@ -213,6 +228,22 @@ impl AnalyzerCatalog {
                 upper: said.upperdatums.iter().zip(&types).map(edge).collect::<Result<_>>()?,
             },
         })
+    }
+}
+
+/// Returns an element of a partition key without its COLLATE clause.
+fn without_collate(key: &Expr) -> &Expr {
+    match &key.kind {
+        ExprKind::Func(call) if is_marker(call.oid) => call.args.first().map_or(key, without_collate),
+        _ => key,
+    }
+}
+
+/// Returns the position of the column that an element of a partition key is, or `None` for an expression.
+fn column_of(key: &Expr) -> Option<i16> {
+    match &key.kind {
+        ExprKind::Var(var) if var.attnum > 0 => Some(var.attnum),
+        _ => None,
     }
 }
 

@@ -118,13 +118,14 @@ fn release(
         }
         return Ok(true);
     }
-    let parameters = |id: u32| if id == PRIMARY_INDEX { AnnotationKind::KeyParameters } else { AnnotationKind::Parameters };
+    let parameters =
+        |id: u32| if id == PRIMARY_INDEX { AnnotationKind::KeyParameters } else { AnnotationKind::Parameters };
     change(pending, &table, |new| {
         new.annotate(parameters(own), own, root.annotation(parameters(above), above).map(str::to_owned));
         new.annotate(AnnotationKind::IndexStatistics, oid, None);
         new.annotate(AnnotationKind::InheritedIndex, own, table.stored_index_links().map(|_| String::new()));
         // As after DROP INDEX, the replica identity stays USING INDEX, without an index.
-        for (kind, none) in [(AnnotationKind::Cluster, None), (AnnotationKind::ReplicaIdentity, Some("0".to_owned()))] {
+        for (kind, none) in [(AnnotationKind::Cluster, None), (AnnotationKind::ReplicaIdentity, Some("i".to_owned()))] {
             if table.annotation(kind, WHOLE) == Some(oid.to_string().as_str()) {
                 new.annotate(kind, WHOLE, none);
             }

@@ -51,6 +51,14 @@ impl ExprCollation {
         }
     }
 
+    /// Returns the `pg_collation.oid` of the expression's collation, if it has exactly one.
+    pub(crate) fn collation_oid(&self) -> Option<u32> {
+        match self.strength {
+            CollationState::Implicit(own) | CollationState::Explicit(own) => Some(own.oid),
+            CollationState::None | CollationState::Conflict(..) => None,
+        }
+    }
+
     fn container(inner: Option<Collator>) -> Self {
         ExprCollation { inner: Some(inner), ..ExprCollation::default() }
     }

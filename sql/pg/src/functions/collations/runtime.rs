@@ -46,7 +46,7 @@ const FUNCTIONS: [(u32, &str, Implementation); 10] = [
 ];
 
 /// Returns true if the function with this `pg_proc.oid` stands for a COLLATE clause.
-pub(super) fn is_marker(function: u32) -> bool {
+pub(crate) fn is_marker(function: u32) -> bool {
     matches!(function.checked_sub(OWN_FUNCTIONS), Some(MARKER | UNTYPED_MARKER))
 }
 
