@@ -14,6 +14,7 @@ SELECT relname FROM pg_class
 WHERE oid < 16384 AND (concat(oid::regclass) !~ (relname || '$') OR concat(oid::regclass)::regclass <> oid);
 SELECT ARRAY[reltoastrelid::regclass] FROM pg_class WHERE relname = 'pg_authid';
 DO $$ DECLARE r regclass[] := '{pg_tables}'; t text := r; BEGIN RAISE NOTICE '% % %', r, t, r[1]::oid; END $$;
+SELECT pg_describe_object(1259, 12033, 0), pg_describe_object(1259, 13425, 2), pg_describe_object(1259, 1259, 0);
 PREPARE shown (regclass[]) AS SELECT $1, $1::oid[];
 EXECUTE shown('{pg_locks}');
 

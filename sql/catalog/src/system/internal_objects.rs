@@ -7,7 +7,7 @@ use pg::{
 };
 
 use super::internal_triggers;
-use crate::{Address, CatalogSnapshot, toast::ToastTable};
+use crate::{Address, CatalogSnapshot, name::PG_CATALOG, toast::ToastTable};
 
 /// The oid of `pg_trigger`.
 const TRIGGERS: u32 = 2620;
@@ -31,11 +31,27 @@ pub(super) fn dependencies(catalog: &CatalogSnapshot) -> Vec<Dependency> {
     rows
 }
 
-/// Describes an internal object as `pg_describe_object` does. Returns `None` for any other address.
+/// Describes a system table or view, or one of its columns. Returns `None` for any other address.
+fn system_relation(catalog: &CatalogSnapshot, address: Address) -> Option<String> {
+    let known = pg::relations::all().iter().find(|known| (PG_CLASS, known.oid) == (address.class, address.oid))?;
+    let is_visible = catalog.schema_of_relation(None, known.name).unwrap_or(PG_CATALOG) == known.schema;
+    let qualifier = if is_visible { String::new() } else { format!("{}.", known.schema) };
+    let whole = format!("{} {qualifier}{}", if known.is_view { "view" } else { "table" }, known.name);
+    match address.column.checked_sub(1) {
+        None => Some(whole),
+        Some(at) => known.columns.get(at as usize).map(|(name, _)| format!("column {name} of {whole}")),
+    }
+}
+
+/// Describes an internal object or a system relation as `pg_describe_object` does. Returns `None` for any other
+/// address.
 pub(super) fn description(catalog: &CatalogSnapshot, address: Address) -> Option<String> {
     if address.class == TRIGGERS {
         let trigger = internal_triggers::with_oid(catalog, address.oid)?;
         return Some(format!("trigger {} on {}", trigger.name(), catalog.described(trigger.table.address())));
+    }
+    if let Some(text) = system_relation(catalog, address) {
+        return Some(text);
     }
     let toast = ToastTable::with_oid(catalog, address.oid).filter(|_| address.class == PG_CLASS)?;
     let ([(_, table), (_, index)], schema) = (toast.relations(), toast.schema());
