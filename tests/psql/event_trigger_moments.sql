@@ -18,6 +18,9 @@ begin
      from pg_attribute left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
      where attrelid = target and attnum > 0 and not attisdropped),
     (select string_agg(pg_get_constraintdef(oid), ', ' order by conname) from pg_constraint where conrelid = target);
+  if to_regclass('item_number_seq') is not null then
+    raise notice '%', array(select oid::regclass from pg_class where relname like 'item_number%' order by relname);
+  end if;
   insert into audit values (target);
   if target::text = 'precious' then
     raise 'not that table';

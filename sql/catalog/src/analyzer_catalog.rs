@@ -52,6 +52,8 @@ pub(crate) const TEXT_SEARCH: [ObjectKind; 2] = [ObjectKind::TextSearchConfigura
 /// Collects the parts of a catalog snapshot that a statement needs.
 struct RequestedObjects<'a> {
     snapshot: &'a CatalogSnapshot,
+    /// The catalog whose relations a `regclass` value can name. Usually it is `snapshot`.
+    described: &'a CatalogSnapshot,
     tables: BTreeMap<u32, &'a Table>,
     /// The ids of the tables that the statement references directly. The SQL analyser needs their full definitions. For
     /// their partitions and children, it needs only the columns.
@@ -98,13 +100,15 @@ pub fn table_locks(sql: &str, snapshot: &CatalogSnapshot) -> Vec<(u32, Mode)> {
 }
 
 /// Returns the SQL analyser's catalog for the SQL `texts` and for the bodies of the functions in `callers`. The
-/// definitions come from `snapshot`, because `callers` may be from an older catalog version.
+/// definitions come from `snapshot`, because `callers` may be from an older catalog version. A `regclass` value
+/// can name the relations of `described`.
 pub fn for_routines(
     callers: &AnalyzerCatalog,
     texts: &[String],
     snapshot: &CatalogSnapshot,
+    described: &CatalogSnapshot,
 ) -> SqlResult<Arc<AnalyzerCatalog>> {
-    let mut wanted = RequestedObjects { texts: texts.to_vec(), ..RequestedObjects::new("", snapshot) };
+    let mut wanted = RequestedObjects { texts: texts.to_vec(), described, ..RequestedObjects::new("", snapshot) };
     callers.object_ids().into_iter().for_each(|id| wanted.by_id(id));
     wanted.unnamed();
     // Also add the tables of the catalog `callers`. A function argument, or a trigger's OLD and NEW, may have the row
@@ -364,6 +368,7 @@ impl<'a> RequestedObjects<'a> {
     fn new(sql: &str, snapshot: &'a CatalogSnapshot) -> Self {
         RequestedObjects {
             snapshot,
+            described: snapshot,
             tables: BTreeMap::new(),
             named: BTreeSet::new(),
             objects: BTreeMap::new(),
@@ -606,10 +611,11 @@ impl<'a> RequestedObjects<'a> {
         if !self.speaks {
             return Ok(own);
         }
-        let views = snapshot.of_kind(ObjectKind::View).cloned().collect();
-        let relations = Some((snapshot.tables().cloned().collect(), snapshot.sequences().cloned().collect(), views));
+        let described = self.described;
+        let views = described.of_kind(ObjectKind::View).cloned().collect();
+        let relations = Some((described.tables().cloned().collect(), described.sequences().cloned().collect(), views));
         analyzer_cache::of(Sources { relations, ..sources() }, || {
-            with_relations(AnalyzerCatalog::clone(&own.names), snapshot)
+            with_relations(AnalyzerCatalog::clone(&own.names), described)
         })
     }
 

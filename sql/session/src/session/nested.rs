@@ -113,7 +113,8 @@ impl SessionHost<'_> {
 
 impl StatementHost for SessionHost<'_> {
     fn routine_names(&self, callers: &AnalyzerCatalog, texts: &[String]) -> pg::Result<Arc<AnalyzerCatalog>> {
-        analyzer_catalog::for_routines(callers, texts, &self.function_catalog()).map_err(outside)
+        analyzer_catalog::for_routines(callers, texts, &self.function_catalog(), &self.described_catalog())
+            .map_err(outside)
     }
 
     fn lock_dynamic(&self, text: &str) -> pg::Result<Vec<String>> {
