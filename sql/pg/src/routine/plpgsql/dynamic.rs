@@ -186,7 +186,8 @@ fn utility(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[TypedValue], m
             let RowBatch { values, count } = session.fetch_cursor(&fetch.name, fetch.motion, !fetch.moves)?;
             frame.refresh()?;
             if fetch.moves {
-                return Ok(RowSource::Count(count));
+                // As in PostgreSQL, EXECUTE of a MOVE sets ROW_COUNT to 0.
+                return Ok(RowSource::Count(0));
             }
             let mut values = values.into_iter();
             let rows = (0..count).map(|_| values.by_ref().take(shape.fields.len()).collect()).collect();
