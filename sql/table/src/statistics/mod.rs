@@ -426,7 +426,7 @@ impl Statistics {
         Ok(warnings)
     }
 
-    /// Describes the columns of a table together with its descendants, from the samples that their analyses have stored.
+    /// Describes the columns of a table together with its descendants, from their stored samples.
     pub async fn analyze_hierarchy(&self, table: &Table, options: &AnalyzeOptions) -> SqlResult<()> {
         let (members, mut known) = (options.catalog.visible_descendants(table.id), Vec::new());
         if members.len() <= 1 {
