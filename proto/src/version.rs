@@ -44,6 +44,8 @@ pub enum Feature {
     RowVersions,
     /// Foreign keys between columns of different types, other than among integers and among character strings.
     MixedForeignKeys,
+    /// Change feeds, replication slots, subscriptions and scheduled backups with their change log.
+    LogicalReplication,
 }
 
 impl Feature {
@@ -58,7 +60,8 @@ impl Feature {
             | Feature::ExtendedObjects
             | Feature::ExtensionTypes
             | Feature::RowVersions
-            | Feature::MixedForeignKeys => 3,
+            | Feature::MixedForeignKeys
+            | Feature::LogicalReplication => 3,
         }
     }
 
@@ -76,6 +79,7 @@ impl Feature {
             Feature::ExtensionTypes => "a type of this extension",
             Feature::RowVersions => "the system column xmin",
             Feature::MixedForeignKeys => "a foreign key between these types",
+            Feature::LogicalReplication => "logical replication or a backup schedule",
         }
     }
 }

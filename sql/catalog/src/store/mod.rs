@@ -17,6 +17,10 @@
 //!   table 14 backup holds   id u64             → last renewal            see `session::backup::hold`
 //!   table 15 statistics     storage id u32     → counts, a sample        see `table::statistics`
 //!   table 16 journal        slot u32           → a version's records     see `journal`
+//!   table 17 decoding notes                                              see `decoding_notes`
+//!   table 18 slots                                                       see `session::replication::slots`
+//!   table 19 origins, table 20 subscriptions' state                      see `session::subscription`
+//!   table 21 backup schedule                                             see `session::backup`
 //! ```
 //!
 //! Every DDL transaction locks and writes the catalog version, so DDL commits are serialized. DDL also locks the tables
@@ -65,6 +69,16 @@ pub const BACKUP_HOLDS: u32 = 14;
 /// The id of the internal table that stores the planner statistics of user tables.
 pub const STATISTICS: u32 = 15;
 pub(crate) const JOURNAL: u32 = 16;
+/// The id of the internal table in which transactions leave notes for logical decoding.
+pub const DECODING_NOTES: u32 = 17;
+/// The id of the internal table that stores replication slots.
+pub const REPLICATION_SLOTS: u32 = 18;
+/// The id of the internal table that stores replication origins and their progress.
+pub const REPLICATION_ORIGINS: u32 = 19;
+/// The id of the internal table that stores the state of subscriptions' workers and tables.
+pub const SUBSCRIPTION_STATE: u32 = 20;
+/// The id of the internal table that stores the backup schedule's state.
+pub const BACKUP_SCHEDULE: u32 = 21;
 /// The system tables that a backup includes. The others are specific to one cluster or can be rebuilt.
 pub const BACKED_UP: [u32; 8] = [DESCRIPTORS, NAMES, COUNTERS, SEQUENCES, SEQUENCE_VALUES, OBJECTS, ROLES, PROTECTIONS];
 
