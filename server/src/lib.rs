@@ -42,4 +42,5 @@ pub mod pgwire;
 pub mod preauth_limit;
 pub mod process;
 pub mod rpc;
+pub mod subscriber;
 pub mod telemetry;

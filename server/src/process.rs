@@ -210,6 +210,7 @@ impl Server {
             columnar: Some(Arc::new(self.engines.0.clone())),
             spill: self.engines.1.clone(),
             background: background::runtime(session::FUNCTION_THREAD_STACK_BYTES).ok(),
+            publishers: Some(Arc::new(crate::subscriber::Publishers)),
         });
         while let Err(error) = gateway.start().await {
             tracing::info!(%error, "the catalog cannot be loaded yet");
@@ -232,6 +233,8 @@ impl Server {
             self.explain_first_password();
         }
         self.node.serve_gateway(gateway.clone());
+        let listener = Arc::clone(&self.sql_listener);
+        self.tasks.run("subscriptions", gateway.clone().run_subscriptions(move || listener.phase() == Phase::Serving));
         // This cannot fail: `start` runs only once, and nothing else sets the SQL port's `gateway`.
         let _ = self.sql_listener.gateway.set(gateway);
         tracing::info!(sql = %self.settings.sql_listen, "SQL is served");

@@ -100,6 +100,7 @@ impl CatalogChanges {
             (Feature::NamespaceGrants, roles.is_some_and(|roles| !roles.namespace_grants.is_empty())),
             (Feature::ExtendedObjects, self.put_objects.iter().any(is_extended)),
             (Feature::ExtendedObjects, roles.is_some_and(|roles| roles.iter().any(|role| role.has_md5_password()))),
+            (Feature::LogicalReplication, self.put_objects.iter().any(|own| own.kind == ObjectKind::Subscription)),
             (Feature::Collations, self.uses_collations()),
             (Feature::ExtendedObjects, self.has_rule_properties()),
         ];

@@ -32,6 +32,8 @@ pub enum View {
     Jobs,
     /// `flaredb.namespace_grants`: the privileges on the namespaces of the public KV service.
     NamespaceGrants,
+    /// `flaredb.subscriptions`: the progress and the errors of the database's subscriptions.
+    Subscriptions,
     /// `pg_locks`: the locks that sessions hold or wait for.
     PgLocks,
     /// `pg_stat_activity`: the sessions of all nodes.
@@ -57,6 +59,7 @@ impl View {
             (FLAREDB, "locks") => View::Locks,
             (FLAREDB, "transactions") => View::Transactions,
             (FLAREDB, "statements") => View::Statements,
+            (FLAREDB, "subscriptions") => View::Subscriptions,
             (FLAREDB, "jobs") => View::Jobs,
             (FLAREDB, "namespace_grants") => View::NamespaceGrants,
             ("pg_catalog", "pg_stat_progress_cluster") => View::RewriteProgress,
@@ -113,6 +116,7 @@ impl View {
             View::Locks => LOCKS,
             View::Transactions => TRANSACTIONS,
             View::Statements => STATEMENTS,
+            View::Subscriptions => SUBSCRIPTIONS,
             View::Jobs => JOBS,
             View::NamespaceGrants => {
                 &[("namespace", Text), ("grantee", Text), ("may_select", Bool), ("may_update", Bool)]
@@ -121,6 +125,24 @@ impl View {
         }
     }
 }
+
+/// The columns of `flaredb.subscriptions`.
+const SUBSCRIPTIONS: &[ColumnSpec] = &[
+    ("name", Text),
+    ("state", Text),
+    ("pid", Int4),
+    ("tables", Int8),
+    ("tables_copying", Int8),
+    ("applied_lsn", Text),
+    ("lag_ms", Int8),
+    ("missing_rows", Int8),
+    ("error_code", Text),
+    ("error", Text),
+    ("error_detail", Text),
+    ("error_context", Text),
+    ("error_lsn", Text),
+    ("error_time", TimestampTz),
+];
 
 /// The columns of `flaredb.regions`.
 const REGIONS: &[ColumnSpec] = &[

@@ -7,7 +7,7 @@ use pg::{
     ObjectKind,
     dependencies::{
         PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EVENT_TRIGGER, PG_EXTENSION, PG_NAMESPACE, PG_OPFAMILY, PG_POLICY,
-        PG_PUBLICATION, PG_PUBLICATION_NAMESPACE, PG_PUBLICATION_REL, PG_TYPE,
+        PG_PUBLICATION, PG_PUBLICATION_NAMESPACE, PG_PUBLICATION_REL, PG_SUBSCRIPTION, PG_TYPE,
     },
     oids::{id_of, object_of, table_of},
 };
@@ -88,6 +88,7 @@ impl ObjectDescriptor {
             ObjectKind::PublishedTable => PG_PUBLICATION_REL,
             ObjectKind::PublishedSchema => PG_PUBLICATION_NAMESPACE,
             ObjectKind::EventTrigger => PG_EVENT_TRIGGER,
+            ObjectKind::Subscription => PG_SUBSCRIPTION,
             _ => return None,
         };
         Some(Address::new(class, oids::view(self.id)))
@@ -126,9 +127,13 @@ impl CatalogSnapshot {
         }
     }
 
-    /// Looks up a publication or an event trigger. Fails with 42704 if there is none.
+    /// Looks up a publication, a subscription or an event trigger. Fails with 42704 if there is none.
     pub fn unqualified(&self, class: Class, name: &str) -> SqlResult<&Object> {
-        let kind = if class == Class::Publication { ObjectKind::Publication } else { ObjectKind::EventTrigger };
+        let kind = match class {
+            Class::Publication => ObjectKind::Publication,
+            Class::Subscription => ObjectKind::Subscription,
+            _ => ObjectKind::EventTrigger,
+        };
         let missing =
             || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("{} \"{name}\" does not exist", class.noun()));
         self.named(kind, "", name).ok_or_else(missing)
@@ -248,6 +253,7 @@ impl CatalogSnapshot {
             (ObjectKind::Extension, _) => format!("extension {}", object.name),
             (ObjectKind::Database, _) => format!("database {}", object.name),
             (ObjectKind::EventTrigger, _) => format!("event trigger {}", object.name),
+            (ObjectKind::Subscription, _) => format!("subscription {}", object.name),
             (ObjectKind::Publication, _) => format!("publication {}", object.name),
             (ObjectKind::PublishedTable | ObjectKind::PublishedSchema, _) => {
                 let table = object.tables.first().map(|id| self.described(Address::relation(oids::of(*id))));

@@ -169,7 +169,7 @@ struct ObjectRecord {
     extension: Option<u32>,
     #[prost(bool, tag = "13")]
     is_bound: bool,
-    #[prost(oneof = "Properties", tags = "20, 21, 22")]
+    #[prost(oneof = "Properties", tags = "20, 21, 22, 38")]
     properties: Option<Properties>,
 }
 
@@ -198,6 +198,7 @@ const KINDS: &[ObjectKind] = &[
     ObjectKind::PublishedTable,
     ObjectKind::PublishedSchema,
     ObjectKind::EventTrigger,
+    ObjectKind::Subscription,
 ];
 
 /// Encodes a descriptor for storage.

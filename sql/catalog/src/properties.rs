@@ -1,5 +1,5 @@
 //! The stored fields of the objects that have no [SQL definition](pg::ObjectKind::has_sql_definition): publications,
-//! their tables, and event triggers.
+//! their tables, subscriptions, and event triggers.
 //!
 //! A descriptor's `tables` and `objects` hold what such an object refers to:
 //!
@@ -23,6 +23,9 @@ pub enum Properties {
     /// The fields of an event trigger.
     #[prost(message, tag = "22")]
     EventTrigger(EventTrigger),
+    /// The fields of a subscription.
+    #[prost(message, tag = "38")]
+    Subscription(Subscription),
 }
 
 impl Properties {
@@ -31,6 +34,7 @@ impl Properties {
         match self {
             Properties::Publication(publication) => &publication.comment,
             Properties::EventTrigger(trigger) => &trigger.comment,
+            Properties::Subscription(subscription) => &subscription.comment,
             Properties::PublishedTable(_) => "",
         }
     }
@@ -74,6 +78,48 @@ pub struct PublishedTable {
     /// The ids of the columns that the row filter reads.
     #[prost(uint32, repeated, tag = "3")]
     pub filter_columns: Vec<u32>,
+}
+
+/// A row of `pg_subscription`.
+#[derive(Clone, PartialEq, Eq, Message)]
+#[prost(skip_debug)]
+pub struct Subscription {
+    /// The libpq connection string of the publisher. It may hold a password.
+    #[prost(string, tag = "1")]
+    pub connection: String,
+    /// The names of the publications.
+    #[prost(string, repeated, tag = "2")]
+    pub publications: Vec<String>,
+    /// The name of the replication slot on the publisher. An enabled subscription has one.
+    #[prost(string, optional, tag = "3")]
+    pub slot_name: Option<String>,
+    /// Whether a worker is to run.
+    #[prost(bool, tag = "4")]
+    pub enabled: bool,
+    /// Whether a conflict disables the subscription.
+    #[prost(bool, tag = "5")]
+    pub disable_on_error: bool,
+    /// The commit LSN of a remote transaction whose changes are not to be applied; 0 if there is none.
+    #[prost(uint64, tag = "6")]
+    pub skip_lsn: u64,
+    /// The option `binary`. Values arrive as text in either case.
+    #[prost(bool, tag = "7")]
+    pub binary: bool,
+    /// The option `streaming`. Transactions arrive after their commit in either case.
+    #[prost(bool, tag = "8")]
+    pub streaming: bool,
+    /// The option `synchronous_commit`. Commits are durable with any value.
+    #[prost(string, tag = "9")]
+    pub synchronous_commit: String,
+    /// The text of COMMENT ON; empty if there is none.
+    #[prost(string, tag = "10")]
+    pub comment: String,
+}
+
+impl std::fmt::Debug for Subscription {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Subscription").field("publications", &self.publications).finish_non_exhaustive()
+    }
 }
 
 /// A row of `pg_event_trigger`.

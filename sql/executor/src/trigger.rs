@@ -27,7 +27,7 @@ use table::{
 pub(crate) type TransitionTable = Mutex<RowStore>;
 
 /// The OLD and NEW rows of a trigger call.
-pub(crate) type TriggerRows = [Option<Vec<Value>>; 2];
+pub type TriggerRows = [Option<Vec<Value>>; 2];
 
 /// The queued AFTER triggers and constraint events of one statement. Events and transition tables can spill to disk.
 pub struct TriggerQueue {
@@ -131,7 +131,7 @@ impl TriggerQueue {
 }
 
 /// Whether a trigger is enabled and its WHEN condition holds.
-pub(crate) fn applies(
+pub fn applies(
     trigger: &Trigger,
     [old, new]: &TriggerRows,
     is_replica: bool,
@@ -152,7 +152,7 @@ pub fn fire_for_statement(triggers: &[Trigger], is_replica: bool, runtime: &Runt
 
 /// Fires BEFORE ROW or INSTEAD OF triggers. Returns NEW as modified by them, or OLD for a delete; `None` if a trigger
 /// skipped the row.
-pub(crate) fn fire_for_row(
+pub fn fire_for_row(
     triggers: &[Trigger],
     mut rows: TriggerRows,
     is_replica: bool,

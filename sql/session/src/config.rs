@@ -5,6 +5,8 @@ use std::sync::Arc;
 use planner::plan::ColumnarEngine;
 use table::spill::SpillSpace;
 
+use crate::subscription::Connector;
+
 /// The services that a gateway depends on.
 #[derive(Clone)]
 pub struct GatewayConfig {
@@ -22,6 +24,8 @@ pub struct GatewayConfig {
     pub spill: SpillSpace,
     /// The runtime with low-priority threads on which automatic ANALYZE runs.
     pub background: Option<tokio::runtime::Handle>,
+    /// Opens the connections of subscriptions. If `None`, no subscription can reach its publisher.
+    pub publishers: Option<Arc<dyn Connector>>,
 }
 
 /// The contents of the client's startup packet.

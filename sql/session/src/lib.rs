@@ -38,6 +38,7 @@ pub mod sequence;
 pub mod session;
 pub mod statement;
 mod statement_statistics;
+pub mod subscription;
 mod system_rows;
 pub mod table_locks;
 pub mod thread;
@@ -59,3 +60,4 @@ pub use session::{
     CopyFormat, LocalSession, RowBatch, RowShape, Session, StatementDescription, Step, TransactionStatus,
 };
 pub use statement::parse::{FUNCTION_THREAD_STACK_BYTES, THREAD_STACK_BYTES};
+pub use subscription::SubscriptionStatus;

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// System relations that PUBLIC may not read.
-const PRIVATE_RELATIONS: [&str; 13] = [
+const PRIVATE_RELATIONS: [&str; 14] = [
     "pg_authid",
     "pg_backend_memory_contexts",
     "pg_config",
@@ -34,6 +34,7 @@ const PRIVATE_RELATIONS: [&str; 13] = [
     "pg_shmem_allocations",
     "pg_statistic",
     "pg_statistic_ext_data",
+    "pg_subscription",
     "pg_user_mapping",
 ];
 /// The private system relations that `pg_read_all_stats` may read.
@@ -71,7 +72,7 @@ pub fn all_privileges(class: Class) -> Privileges {
         Class::Database => acl::CREATE | acl::TEMPORARY | acl::CONNECT,
         Class::Operator | Class::OperatorClass | Class::OperatorFamily | Class::Extension => 0,
         Class::Collation => 0,
-        Class::Publication | Class::EventTrigger => 0,
+        Class::Publication | Class::EventTrigger | Class::Subscription => 0,
     }
 }
 
@@ -149,6 +150,7 @@ impl Securable {
             ObjectKind::Extension => Class::Extension,
             ObjectKind::Publication => Class::Publication,
             ObjectKind::EventTrigger => Class::EventTrigger,
+            ObjectKind::Subscription => Class::Subscription,
             _ => return None,
         };
         let schema = Some(object.schema.as_str()).filter(|_| {
@@ -185,7 +187,15 @@ impl Securable {
             Class::Database if self.oid != oids::DATABASE => Some([(PUBLIC, acl::CONNECT), own]),
             _ => None,
         };
-        Protection { owner, acl: granted.map(|granted| Acl::of(owner, &granted)), ..Protection::default() }
+        let mut protection =
+            Protection { owner, acl: granted.map(|granted| Acl::of(owner, &granted)), ..Protection::default() };
+        if self.oid == pg::dependencies::PG_SUBSCRIPTION && self.class == Class::Table {
+            // PUBLIC may read all columns but the connection string, which may hold a password.
+            let columns = pg::relations::named(PG_CATALOG, &self.name).into_iter().flat_map(|own| &own.columns);
+            let public = (1..).zip(columns).filter(|(_, (name, _))| *name != "subconninfo");
+            protection.columns = public.map(|(number, _)| (number, Acl::of(owner, &[(PUBLIC, acl::SELECT)]))).collect();
+        }
+        protection
     }
 }
 

@@ -1,7 +1,7 @@
 //! pg_catalog and information_schema: PostgreSQL's system tables as views of the catalog snapshot.
 //!
 //! The columns are defined in `pg::relations`. The rows are built at execution time from the statement's snapshot.
-//! Tables for features that FlareDB lacks, such as subscriptions, are empty, so that the queries of psql and drivers
+//! Tables for features that FlareDB lacks, such as foreign tables, are empty, so that the queries of psql and drivers
 //! still work. The system views are PostgreSQL's own queries over these tables (in the crate `pg`). For some views of
 //! server state, the crate `session` supplies the rows instead.
 //!
@@ -44,6 +44,7 @@ mod pg_sequence;
 pub mod pg_shdepend;
 mod pg_shdescription;
 mod pg_statistic_ext;
+mod pg_subscription;
 mod pg_tablespace;
 mod pg_trigger;
 mod pg_type;
@@ -98,6 +99,7 @@ const TABLES: &[(&str, Rows)] = &[
     ("pg_sequence", pg_sequence::rows),
     ("pg_shdescription", pg_shdescription::rows),
     ("pg_statistic_ext", pg_statistic_ext::rows),
+    ("pg_subscription", pg_subscription::rows),
     ("pg_tablespace", pg_tablespace::rows),
     ("pg_trigger", pg_trigger::rows),
     ("pg_type", pg_type::rows),

@@ -31,6 +31,8 @@ pub const PG_PUBLICATION: u32 = 6104;
 pub const PG_PUBLICATION_REL: u32 = 6106;
 /// `pg_class.oid` of `pg_publication_namespace`.
 pub const PG_PUBLICATION_NAMESPACE: u32 = 6237;
+/// `pg_class.oid` of `pg_subscription`.
+pub const PG_SUBSCRIPTION: u32 = 6100;
 
 /// Identifies an object or a column, like PostgreSQL's `ObjectAddress`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,7 +93,7 @@ pub struct DropStatement {
     /// The kind and the names of the dropped objects, if they are relations. [`AnalyzerCatalog::dropped_by`] resolves
     /// other objects.
     pub relations: Option<(Class, Vec<TableName>)>,
-    /// The kind and the names of the dropped objects, if they are publications or event triggers.
+    /// The kind and the names of the dropped objects, if they are publications, subscriptions or event triggers.
     pub unqualified: Option<(Class, Vec<String>)>,
     /// True if IF EXISTS was given.
     pub if_exists: bool,
@@ -104,6 +106,11 @@ pub struct DropStatement {
 impl ParsedStatement {
     /// Returns the details of a DROP statement, or `None` for any other statement.
     pub fn dropping(&self) -> Option<DropStatement> {
+        if let Node::DropSubscriptionStmt(drop) = &self.node {
+            let unqualified = Some((Class::Subscription, vec![crate::ddl::policy::text(&drop.subname)]));
+            let (if_exists, cascade) = (drop.missing_ok, drop.behavior == DropBehavior::DROP_CASCADE);
+            return Some(DropStatement { relations: None, unqualified, if_exists, cascade, concurrently: false });
+        }
         let Node::DropStmt(drop) = &self.node else { return None };
         let classes = [Class::Table, Class::View, Class::MaterializedView, Class::Index, Class::Sequence];
         let class = classes.into_iter().find(|class| class.object_type() == drop.removeType);

@@ -83,13 +83,15 @@ pub enum ObjectKind {
     PublishedSchema,
     /// An event trigger.
     EventTrigger,
+    /// A subscription.
+    Subscription,
 }
 
 impl ObjectKind {
     /// Returns false for the kinds that are stored as fields instead of SQL, and are unknown to the analyser.
     pub fn has_sql_definition(self) -> bool {
-        use ObjectKind::{EventTrigger, Publication, PublishedSchema, PublishedTable};
-        !matches!(self, Publication | PublishedTable | PublishedSchema | EventTrigger)
+        use ObjectKind::{EventTrigger, Publication, PublishedSchema, PublishedTable, Subscription};
+        !matches!(self, Publication | PublishedTable | PublishedSchema | EventTrigger | Subscription)
     }
 }
 

@@ -48,6 +48,7 @@ pub enum Class {
     LargeObject,
     Publication,
     EventTrigger,
+    Subscription,
 }
 
 /// Each class with its grammar object type and the command tag of its ALTER, in the order of `Class`.
@@ -77,6 +78,7 @@ const CLASSES: &[(Class, ObjectType, &str)] = &[
     (Class::LargeObject, ObjectType::OBJECT_LARGEOBJECT, "ALTER LARGE OBJECT"),
     (Class::Publication, ObjectType::OBJECT_PUBLICATION, "ALTER PUBLICATION"),
     (Class::EventTrigger, ObjectType::OBJECT_EVENT_TRIGGER, "ALTER EVENT TRIGGER"),
+    (Class::Subscription, ObjectType::OBJECT_SUBSCRIPTION, "ALTER SUBSCRIPTION"),
 ];
 
 impl Class {

@@ -124,6 +124,7 @@ fn altered(node: &Node) -> Option<ObjectReference> {
         }
         Node::AlterExtensionStmt(alter) => Some(ObjectReference::new("extension", vec![text(&alter.extname)])),
         Node::AlterPolicyStmt(alter) => part("policy", &alter.table, &alter.policy_name),
+        Node::AlterSubscriptionStmt(alter) => Some(ObjectReference::new("subscription", vec![text(&alter.subname)])),
         Node::AlterPublicationStmt(alter) if !alter.options.is_empty() => {
             Some(ObjectReference::new("publication", vec![text(&alter.pubname)]))
         }

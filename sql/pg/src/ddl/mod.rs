@@ -27,6 +27,7 @@ pub mod role;
 mod sequence;
 mod source;
 mod storage;
+mod subscription;
 mod tag;
 
 use rupg_common::Result;
@@ -49,6 +50,7 @@ pub use self::{
     reference::ObjectReference,
     sequence::{AlterSequence, CreateSequence, SequenceOptions},
     storage::Parameter,
+    subscription::{PublicationEdit, SubscriptionAction, SubscriptionOptions, SubscriptionStatement},
     tag::DropOfNothing,
 };
 use crate::parse::parsed::ParsedStatement;

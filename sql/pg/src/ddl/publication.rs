@@ -136,11 +136,11 @@ pub(super) fn plain_name(object: &Option<Node>) -> String {
     words(std::slice::from_ref(object)).concat()
 }
 
-fn syntax(message: String) -> Error {
+pub(super) fn syntax(message: String) -> Error {
     Error::new(SqlState::SYNTAX_ERROR, message)
 }
 
-fn later_syntax(keyword: &str) -> Error {
+pub(super) fn later_syntax(keyword: &str) -> Error {
     syntax(format!("syntax error at or near \"{keyword}\""))
 }
 
@@ -182,13 +182,22 @@ impl TableClause {
 }
 
 /// Returns the value of a parameter as text, or `None` if it has no value.
-fn value(option: &DefElem) -> Option<String> {
+pub(super) fn value(option: &DefElem) -> Option<String> {
     match option.arg.as_ref()? {
         Node::String(word) | Node::Float(word) => Some(word.to_string()),
         Node::Integer(number) => Some(number.to_string()),
         Node::Boolean(truth) => Some(truth.to_string()),
         Node::TypeName(name) => Some(words(&name.names).join(".")),
         _ => Some(String::new()),
+    }
+}
+
+/// Returns the value of a Boolean parameter, which is true if it has none.
+pub(super) fn boolean(option: &DefElem) -> Result<bool> {
+    match value(option).map(|word| word.to_ascii_lowercase()).as_deref() {
+        None | Some("true" | "on" | "1") => Ok(true),
+        Some("false" | "off" | "0") => Ok(false),
+        Some(_) => Err(syntax(format!("{} requires a Boolean value", text(&option.defname)))),
     }
 }
 
@@ -201,14 +210,7 @@ fn parameters(options: &List) -> Result<PublicationParameters> {
                 let list = value(option).ok_or_else(|| syntax("publish requires a parameter".to_owned()))?;
                 parameters.publish.replace(operations(&list)?).is_some()
             }
-            name @ "publish_via_partition_root" => {
-                let truth = match value(option).map(|word| word.to_ascii_lowercase()).as_deref() {
-                    None | Some("true" | "on" | "1") => true,
-                    Some("false" | "off" | "0") => false,
-                    Some(_) => return Err(syntax(format!("{name} requires a Boolean value"))),
-                };
-                parameters.via_root.replace(truth).is_some()
-            }
+            "publish_via_partition_root" => parameters.via_root.replace(boolean(option)?).is_some(),
             name => return Err(syntax(format!("unrecognized publication parameter: \"{name}\""))),
         };
         if is_repeated {

@@ -36,6 +36,7 @@ const KINDS: &[(O, &str)] = &[
     (O::OBJECT_SCHEMA, "schema"),
     (O::OBJECT_SEQUENCE, "relation"),
     (O::OBJECT_STATISTIC_EXT, "statistics object"),
+    (O::OBJECT_SUBSCRIPTION, "subscription"),
     (O::OBJECT_TABCONSTRAINT, "table constraint"),
     (O::OBJECT_TABLE, "relation"),
     (O::OBJECT_TRANSFORM, "transform"),

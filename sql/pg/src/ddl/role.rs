@@ -325,14 +325,16 @@ fn is_role(kind: u16) -> bool {
     matches!(kind, token::ROLE | token::USER | token::GROUP_P)
 }
 
-/// Returns `text` cut off before the first password in a role statement, so that it is safe to show to others. It is
-/// also cut off before a string that holds such a statement, such as the code of DO. `text` may itself be truncated.
+/// Returns `text` cut off before the first password in a role statement or connection string of a subscription, so that
+/// it is safe to show to others. It is also cut off before a string that holds such a statement, such as the code of DO.
+/// `text` may itself be truncated.
 pub fn without_passwords(text: &str) -> &str {
-    if !text.as_bytes().windows(8).any(|word| word.eq_ignore_ascii_case(b"password")) {
+    let is_keyword = |part: &[u8]| part.eq_ignore_ascii_case(b"password") || part.eq_ignore_ascii_case(b"subscrip");
+    if !text.as_bytes().windows(8).any(is_keyword) {
         return text;
     }
     let mut lexer = Lexer::new(text);
-    let (mut last, mut end, mut about_role) = (0, 0, false);
+    let (mut last, mut end, mut about_role, mut about_subscription) = (0, 0, false, false);
     while let Ok(token) = lexer.next_token() {
         if token.kind == 0 {
             return text;
@@ -341,20 +343,25 @@ pub fn without_passwords(text: &str) -> &str {
             break;
         }
         about_role |= matches!(last, token::CREATE | token::ALTER) && is_role(token.kind);
+        about_subscription |= matches!(last, token::CREATE | token::ALTER) && token.kind == token::SUBSCRIPTION;
         (last, end) = (token.kind, token.end);
-        if about_role && last == token::PASSWORD {
+        if (about_role && last == token::PASSWORD) || (about_subscription && last == token::CONNECTION) {
             break;
         }
     }
     &text[..end]
 }
 
-/// Returns true if the code in a string constant may set a role's password. The code may be in any language, and may
+/// Returns true if the code in a string constant may set a password. The code may be in any language, and may
 /// assemble its statements at run time, so only its words can tell.
 fn sets_password(code: &str) -> bool {
     let code = code.to_ascii_lowercase().replace("\\n", " ");
     let words =
         Vec::from_iter(code.split(|letter: char| !letter.is_ascii_alphabetic()).filter(|word| !word.is_empty()));
+    let is_subscription_statement = |pair: &[&str]| matches!(pair, ["create" | "alter", "subscription"]);
+    if words.contains(&"connection") && words.windows(2).any(is_subscription_statement) {
+        return true;
+    }
     let is_role_statement = |pair: &[&str]| matches!(pair, ["create" | "alter", "role" | "user" | "group"]);
     words.contains(&"password") && words.windows(2).any(is_role_statement)
 }

@@ -57,6 +57,7 @@ const SUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_LARGEOBJECT, tags!("LARGE OBJECT")),
     (O::OBJECT_POLICY, tags!("POLICY")),
     (O::OBJECT_PUBLICATION, tags!("PUBLICATION")),
+    (O::OBJECT_SUBSCRIPTION, tags!("SUBSCRIPTION")),
 ];
 
 /// The kinds of objects whose DDL statements FlareDB rejects as unsupported (0A000), with their command tags.
@@ -67,7 +68,6 @@ const UNSUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_FOREIGN_SERVER, tags!("SERVER")),
     (O::OBJECT_FOREIGN_TABLE, tags!("FOREIGN TABLE")),
     (O::OBJECT_LANGUAGE, tags!("LANGUAGE")),
-    (O::OBJECT_SUBSCRIPTION, tags!("SUBSCRIPTION")),
     (O::OBJECT_TABLESPACE, tags!("TABLESPACE")),
     (O::OBJECT_TRANSFORM, tags!("TRANSFORM")),
     (O::OBJECT_TSPARSER, tags!("TEXT SEARCH PARSER")),
@@ -95,7 +95,6 @@ impl DropOfNothing {
                 let names = drop.objects.iter().flatten();
                 (names.filter_map(|name| ObjectReference::of(drop.removeType, name)).collect(), drop.missing_ok)
             }
-            Node::DropSubscriptionStmt(drop) => (vec![named("subscription", text(&drop.subname))], drop.missing_ok),
             Node::DropTableSpaceStmt(drop) => (vec![named("tablespace", text(&drop.tablespacename))], drop.missing_ok),
             Node::DropUserMappingStmt(drop) => {
                 let role = match drop.user.as_deref().map(role_name) {

@@ -11,8 +11,9 @@ use crate::{Host, parse::parsed::not_yet};
 pub(crate) const PUBLICATION_TABLES: u32 = 6119;
 
 /// The `pg_proc.oid` of `pg_identify_object_as_address`, `pg_event_trigger_dropped_objects`, `pg_identify_object`,
-/// `pg_get_object_address`, `pg_event_trigger_ddl_commands` and `pg_get_publication_tables`.
-pub(crate) const OIDS: [u32; 6] = [3382, 3566, 3839, 3954, 4568, PUBLICATION_TABLES];
+/// `pg_get_object_address`, `pg_event_trigger_ddl_commands`, `pg_show_replication_origin_status`,
+/// `pg_stat_get_subscription` and `pg_get_publication_tables`.
+pub(crate) const OIDS: [u32; 8] = [3382, 3566, 3839, 3954, 4568, 6014, 6118, PUBLICATION_TABLES];
 
 /// Returns the row of a built-in function with the signature that it has in PostgreSQL 15.
 pub(crate) fn signature(row: &ProcRow) -> ProcRow {

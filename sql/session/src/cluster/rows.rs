@@ -63,6 +63,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
             all.iter().for_each(|status| super::statements::statement(&mut rows, catalog, status));
         }
         View::NamespaceGrants => namespace_grants(&mut rows, catalog.roles()),
+        View::Subscriptions => crate::subscription::views::subscriptions(&mut rows, client, catalog).await?,
         View::Jobs => super::jobs::fetch(&mut rows, client, catalog, tables).await?,
         View::CopyProgress | View::IndexProgress | View::RewriteProgress => {
             for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {

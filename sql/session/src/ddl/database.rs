@@ -78,6 +78,7 @@ pub async fn run(
                 Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, "cannot drop a template database"))
             }
             Ok(database) => {
+                super::subscription::check_none(&all.of_database(database.id), name)?;
                 drop(pending, all, database.id);
                 Ok(Vec::new())
             }

@@ -42,7 +42,7 @@ pub fn resolve(
         },
         ObjectName::Plain(name) if class == Class::Database => Securable::database(&catalog.database(name)?),
         ObjectName::Plain(name) if class == Class::Language => Securable::language(name)?,
-        ObjectName::Plain(name) if matches!(class, Class::Publication | Class::EventTrigger) => {
+        ObjectName::Plain(name) if matches!(class, Class::Publication | Class::EventTrigger | Class::Subscription) => {
             return Ok(Vec::from_iter(Securable::object(catalog.unqualified(class, name)?)));
         }
         ObjectName::Plain(name) => catalog.securable_schema(name)?,
@@ -304,7 +304,7 @@ fn default_letter(class: Class) -> &'static str {
         Class::Type | Class::Domain => "T",
         Class::Schema => "n",
         Class::OperatorClass | Class::OperatorFamily => "",
-        Class::Publication | Class::EventTrigger => "",
+        Class::Publication | Class::EventTrigger | Class::Subscription => "",
         Class::Index | Class::Operator | Class::Extension | Class::Language | Class::Database => "",
         Class::Collation => "",
     }

@@ -74,6 +74,7 @@ pub mod split_keys;
 pub mod statistics;
 mod storage_parameters;
 pub mod stored_type;
+pub mod subscription;
 pub mod template;
 pub mod truncate;
 pub mod type_name;

@@ -45,7 +45,7 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
     for object in changed {
         let old = before.securable(object.oid).filter(|_| object != public);
         let is_renamed = |old: &Securable| (&old.schema, &old.name) != (&object.schema, &object.name);
-        if old.as_ref().is_none_or(|old| is_renamed(old) && object.class != Class::Publication) {
+        if old.as_ref().is_none_or(|old| is_renamed(old) && !matches!(object.class, Class::Publication | Class::Subscription)) {
             check_create(&now, &object, now.user())?;
         }
         let table = table_of_sequence(&now, &object);
@@ -190,6 +190,7 @@ fn check_superuser_owner(catalog: &CatalogSnapshot, object: &Securable, to: u32)
     let kind = match own.publication() {
         _ if catalog.roles().is_superuser(to) => return Ok(()),
         None if object.class == Class::EventTrigger => "an event trigger",
+        None if object.class == Class::Subscription => "a subscription",
         _ if catalog.is_superuser() => return Ok(()),
         Some(publication) if publication.all_tables => "a FOR ALL TABLES publication",
         Some(_) if catalog.listed_schemas(own.id).next().is_some() => "a FOR TABLES IN SCHEMA publication",

@@ -57,6 +57,9 @@ pub(super) enum SchemaStatement<'a> {
     Access(&'a AccessChange),
     Publication(&'a pg::ddl::PublicationStatement),
     EventTrigger(&'a pg::ddl::EventTriggerStatement),
+    /// A statement about a subscription, with the ids of the local tables that its publications include, if it has
+    /// asked the publisher for them.
+    Subscription(&'a pg::ddl::SubscriptionStatement, Option<&'a [u32]>),
     /// A DROP of entities that are already resolved and authorized.
     Drop(&'a Request),
 }
@@ -77,7 +80,7 @@ impl SchemaStatement<'_> {
             Self::Database(statement) => authorize::database(catalog, statement),
             // These statements check privileges themselves, as they resolve each object.
             Self::Define(..) | Self::Role(_) | Self::Access(_) | Self::Drop(_) => Ok(()),
-            Self::Publication(_) | Self::EventTrigger(_) => Ok(()),
+            Self::Publication(_) | Self::EventTrigger(_) | Self::Subscription(..) => Ok(()),
         }
     }
 }
@@ -509,6 +512,7 @@ impl Session {
             SchemaStatement::Define(..)
             | SchemaStatement::Access(_)
             | SchemaStatement::EventTrigger(_)
+            | SchemaStatement::Subscription(..)
             | SchemaStatement::Role(_)
             | SchemaStatement::Database(_) => {}
         }
@@ -545,6 +549,7 @@ impl Session {
             SchemaStatement::Define(_, tag) => tag,
             SchemaStatement::Publication(statement) => statement.tag(),
             SchemaStatement::EventTrigger(statement) => statement.tag(),
+            SchemaStatement::Subscription(statement, _) => statement.tag(),
             _ => "a schema change",
         };
         self.admit_write(command, false)?;
@@ -716,6 +721,7 @@ impl Session {
             SchemaStatement::Access(change) => return self.change_access(pending, change).await,
             SchemaStatement::Publication(own) => (own.tag(), publication::run(&gateway, pending, own).await?),
             SchemaStatement::EventTrigger(own) => return ddl::event_trigger::run(&gateway, pending, own).await,
+            SchemaStatement::Subscription(own, tables) => return self.change_subscription(pending, own, tables).await,
             SchemaStatement::Role(statement) => self.change_roles(pending, statement).await?,
             SchemaStatement::Database(statement) => {
                 let all = self.catalog.current();

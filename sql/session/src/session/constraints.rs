@@ -81,7 +81,8 @@ impl Session {
         }
     }
 
-    async fn run_deferred(&mut self, sql: &str, mut queue: EventQueue) -> SqlResult<()> {
+    /// Runs the checks and triggers in `queue`, except those that are deferred until later.
+    pub(super) async fn run_deferred(&mut self, sql: &str, mut queue: EventQueue) -> SqlResult<()> {
         let (settings, mut triggers) = (self.timed_settings(), Vec::new());
         while !queue.is_empty() {
             let state = self.links(sql)?;

@@ -238,7 +238,8 @@ impl Session {
             "database" => object == 0 && self.has_statistics(database),
             "relation" => is_here && pg::oids::table_of(object).is_some() && self.has_statistics(object),
             "function" => is_here && !self.statistic("function_calls", &[Datum::Oid(object)]).await?.is_null(),
-            "replslot" | "subscription" => false,
+            "replslot" => false,
+            "subscription" => self.catalog.current().subscriptions().any(|(own, _)| oids::view(own.id) == object),
             known if SERVER_KINDS.contains(&known) => true,
             _ => {
                 let message = format!("invalid statistics kind: \"{}\"", kind.as_str());

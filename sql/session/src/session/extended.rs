@@ -256,7 +256,7 @@ impl Session {
     }
 
     /// Resolves an object's name to a value of `regclass` or another OID alias type.
-    fn named(&self, text: &str, pg_type: PgType) -> SqlResult<Datum> {
+    pub(super) fn named(&self, text: &str, pg_type: PgType) -> SqlResult<Datum> {
         let names = analyzer_catalog::of(pg_type.sql_name(), &self.snapshot())?;
         values::datum(names.input(pg_type.oid(), text, &self.facts())?, pg_type.plain())
     }

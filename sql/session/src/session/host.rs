@@ -12,7 +12,7 @@ use super::{
     Session,
     nested_reads::{NestedReads, note_observation, only_reads},
 };
-use crate::cancel::StatementGuard;
+use crate::{cancel::StatementGuard, subscription::views};
 
 /// The interface through which a running statement and its functions access the session. A nested statement borrows the
 /// session from its parent's `SessionHost`, and creates a `SessionHost` of its own.
@@ -104,11 +104,19 @@ impl Backend for SessionHost<'_> {
         if !crate::system_rows::reads_samples(scan) {
             snapshot = session.described_catalog(snapshot);
         }
-        if matches!(&scan.relation, SystemRelation::Table { name, .. } if name == "pg_shdepend") {
-            let others = snapshot.databases().filter(|other| other.id != session.backend.database.id);
-            let mut databases = vec![Arc::clone(&snapshot)];
-            databases.extend(others.map(|other| session.catalog.of(other.id)));
-            return self.guard.block_on(Box::pin(crate::system_rows::pg_shdepend(&databases, txn)))?;
+        let catalogs = |databases: Vec<catalog::Database>| {
+            let others = databases.into_iter().filter(|other| other.id != session.backend.database.id);
+            Vec::from_iter([Arc::clone(&snapshot)].into_iter().chain(others.map(|other| session.catalog.of(other.id))))
+        };
+        if let SystemRelation::Table { name, .. } = &scan.relation {
+            if name == "pg_shdepend" {
+                let databases = catalogs(snapshot.databases().collect());
+                return self.guard.block_on(Box::pin(crate::system_rows::pg_shdepend(&databases, txn)))?;
+            }
+            if views::NAMES.contains(&name.as_str()) {
+                let databases = catalogs(crate::subscription::databases(&session.catalog.current()));
+                return self.guard.block_on(Box::pin(views::rows(name, &databases, txn)))?.map(Arc::new);
+            }
         }
         let rows = crate::system_rows::of_scan(scan, &snapshot, &facts, &session.backend.sequences, txn);
         self.guard.block_on(Box::pin(rows))?

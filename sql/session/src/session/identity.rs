@@ -115,7 +115,7 @@ impl Session {
     }
 
     /// Changes a setting without a check of the user's privilege.
-    fn apply_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
+    pub(super) fn apply_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
         let of_identity = identity_setting(name);
         self.before_setting();
         let changes = match (of_identity, value) {

@@ -36,6 +36,7 @@
 //! | `session_functions` | built-in functions that need the session |
 //! | `large_objects`, `function_call` | large objects, and the protocol message through which drivers use them |
 //! | `sizes` | `pg_table_size` and related functions |
+//! | `subscription` | statements about subscriptions, their workers, and the functions of replication origins |
 //! | `tables` | system tables about the session |
 //! | `temporary` | dropping temporary tables |
 //! | `triggers` | triggers of TRUNCATE, deferred triggers |
@@ -96,6 +97,7 @@ mod staging;
 mod start_options;
 mod statement_log;
 pub mod step;
+mod subscription;
 mod table_locks;
 mod table_rewrite;
 mod tables;

@@ -35,6 +35,10 @@ impl SessionHost<'_> {
             "pg_get_publication_tables" => {
                 pg_publication::tables_of(&catalog, arguments.first().and_then(Value::as_str).unwrap_or_default())
             }
+            "pg_show_replication_origin_status" => {
+                let txn = self.guard.block_on(Box::pin(self.session.borrow_mut().origin_status_reader()))??;
+                Ok(self.guard.block_on(Box::pin(crate::subscription::views::origin_status(&txn)))??.into_rows())
+            }
             "pg_event_trigger_ddl_commands" => self.session.borrow().executed_commands(name),
             "pg_event_trigger_dropped_objects" => self.session.borrow().dropped_objects(name),
             _ => Err(SqlError::unsupported(format!("the function {name}"))),

@@ -56,10 +56,16 @@ impl Session {
                 return Ok(void());
             }
             "set_config" => return self.set_config(arguments),
+            "pg_stat_reset_subscription_stats" => {
+                return Box::pin(self.reset_subscription_statistics(arguments.first())).await.map(|()| void());
+            }
             _ if arguments.iter().any(Datum::is_null) => return Ok(Datum::Null),
             _ => {}
         }
         match name {
+            _ if let Some(what) = name.strip_prefix("pg_replication_origin_") => {
+                Box::pin(self.origin_function(what, arguments)).await
+            }
             "current_query" => Ok(Datum::text(self.backend.current_query())),
             "current_setting" => self.current_setting(arguments),
             "pg_client_encoding" => Ok(Datum::text(self.client_encoding().name())),

@@ -51,9 +51,12 @@ impl Drop for StagedTable {
 }
 
 /// Returns whether a table can be bulk-loaded. Its new rows must need no foreign key or deferrable constraint check,
-/// and none of its indexes may still be under construction.
-pub(super) fn suits(table: &Table) -> bool {
-    !table.checks_new_rows() && table.stored_indexes().all(|(_, public)| public)
+/// and none of its indexes may still be under construction. `is_replica` means that foreign keys are not checked.
+pub(super) fn suits(table: &Table, is_replica: bool) -> bool {
+    (is_replica || table.foreign_keys.is_empty())
+        && !table.has_deferrable_index()
+        && !table.has_exclusion()
+        && table.stored_indexes().all(|(_, public)| public)
 }
 
 impl Session {
@@ -72,7 +75,7 @@ impl Session {
             gateway.note_garbage(garbage::Garbage::Storage(storage)).await?;
             return Ok(Some(writer(table)));
         }
-        let staged = if may_stage && suits(table) { self.stage(table).await? } else { None };
+        let staged = if may_stage && suits(table, self.settings.typed.replica) { self.stage(table).await? } else { None };
         let open = self.open(false)?;
         open.staged = staged;
         Ok(open.staged.as_ref().map(|staged| writer(&staged.successor)))

@@ -184,6 +184,8 @@ pub(super) struct RoutineState {
     pub is_in_vacuum: bool,
     /// The running DDL commands, outermost first, if the database has event triggers.
     pub ddl_commands: Vec<super::event_triggers::CommandFrame>,
+    /// The replication origin that the session has set up.
+    pub origin: Option<Box<super::subscription::SessionOrigin>>,
 }
 
 /// Returns error 25P02 for a statement in a failed transaction.
@@ -425,6 +427,9 @@ impl Session {
             let mut ready = self.check_deferred("COMMIT", true).await;
             if ready.is_ok() && self.has_temporary {
                 ready = self.run_commit_actions().boxed().await;
+            }
+            if ready.is_ok() && self.transaction.routines.origin.is_some() {
+                ready = self.advance_origin().boxed().await;
             }
             if let Err(error) = ready {
                 self.rollback();

@@ -113,7 +113,7 @@ impl Session {
         let (catalog, mut request) = (self.snapshot(), Request { cascade, ..Request::default() });
         for name in roles {
             let owned = owner::owned_by(&catalog, roles::resolve(&catalog, name)?, "drop")?;
-            for object in owned.iter().filter(|object| object.class != Class::Database) {
+            for object in owned.iter().filter(|object| !matches!(object.class, Class::Database | Class::Subscription)) {
                 request.named.extend(catalog.addresses_of(object)?);
             }
         }

@@ -12,7 +12,7 @@ use proto::wire::SignalRequest;
 
 use super::UtilityStatement;
 use crate::{
-    ddl::{authorize, database, template},
+    ddl::{authorize, database, subscription, template},
     session::{Session, command::SchemaStatement, portal::RunningStatement},
 };
 
@@ -47,7 +47,12 @@ impl UtilityStatement for DatabaseStatement {
                         .await
                         .map(|()| RunningStatement::done(tag));
                 }
-                DatabaseStatement::Drop { name, force, .. } => session.leave_database(name, *force).await?,
+                DatabaseStatement::Drop { name, force, .. } => {
+                    if let Ok(database) = session.snapshot().database(name) {
+                        subscription::check_none(&session.catalog.of(database.id), name)?;
+                    }
+                    session.leave_database(name, *force).await?;
+                }
                 DatabaseStatement::Rename { name, .. } => session.leave_database(name, false).await?,
                 DatabaseStatement::Alter { .. }
                 | DatabaseStatement::RefreshVersion { .. }

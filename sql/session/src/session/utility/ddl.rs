@@ -54,6 +54,7 @@ fn dispatch(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> SqlResul
         |parsed| Ok(pg::DatabaseStatement::of(parsed)?.map(shared)),
         |parsed| Ok(pg::RoleStatement::of(parsed)?.map(shared)),
         |parsed| Ok(EventTriggerStatement::of(parsed)?.map(shared)),
+        |parsed| Ok(pg::ddl::SubscriptionStatement::of(parsed)?.map(shared)),
     ];
     let located = |error| SqlError::located(error, sql);
     if let Some(own) = READERS.iter().find_map(|reader| reader(parsed).transpose()) {

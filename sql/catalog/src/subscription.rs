@@ -1,0 +1,43 @@
+//! Subscriptions in the catalog. Their workers, tables and positions are in the crate `session`.
+
+use pg::ObjectKind;
+
+use crate::{
+    CatalogSnapshot, Object, ObjectDescriptor,
+    access::Securable,
+    oids,
+    properties::{Properties, Subscription},
+    role::POSTGRES_OID,
+};
+
+impl ObjectDescriptor {
+    /// Returns the parameters of a subscription; `None` for another kind of object.
+    pub fn subscription(&self) -> Option<&Subscription> {
+        if let Some(Properties::Subscription(own)) = &self.properties { Some(own) } else { None }
+    }
+}
+
+impl CatalogSnapshot {
+    /// Returns the subscriptions with their parameters, ordered by id.
+    pub fn subscriptions(&self) -> impl Iterator<Item = (&Object, &Subscription)> {
+        self.of_kind(ObjectKind::Subscription).filter_map(|object| Some((object, object.subscription()?)))
+    }
+
+    /// Returns the oid of the role that owns a subscription of this database.
+    pub fn subscription_owner(&self, subscription: &ObjectDescriptor) -> u32 {
+        Securable::object(subscription).map_or(POSTGRES_OID, |found| self.protection(&found).owner)
+    }
+}
+
+/// Returns the name of the replication origin that tracks the subscription with this id.
+pub fn origin_name(subscription: u32) -> String {
+    format!("pg_{}", oids::view(subscription))
+}
+
+/// Returns an object as a restore brings it back. A subscription is disabled and loses its slot, which the original may
+/// still be using. Any other object is unchanged.
+pub fn disabled(object: &ObjectDescriptor) -> ObjectDescriptor {
+    let Some(own) = object.subscription() else { return object.clone() };
+    let own = Subscription { enabled: false, slot_name: None, ..own.clone() };
+    ObjectDescriptor { properties: Some(Properties::Subscription(own)), ..object.clone() }
+}

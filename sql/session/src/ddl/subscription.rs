@@ -1,0 +1,141 @@
+//! What the statements about subscriptions change in the catalog. Pure logic, without I/O.
+
+use catalog::{
+    CatalogSnapshot, ObjectDescriptor,
+    access::{Class, Securable, denied},
+    error::{SqlError, SqlResult, SqlState},
+    properties::{Properties, Subscription},
+};
+use pg::{
+    ObjectKind,
+    ddl::{PublicationEdit, SubscriptionAction, SubscriptionOptions, SubscriptionStatement},
+};
+use replication::Lsn;
+
+use super::publication::check_unused;
+
+/// Returns the subscription as the statement leaves it, or as it is before a DROP. A new one has the id 0. Fails with
+/// 42501 unless the user may run the statement, and with 55000 if the subscription's state forbids it.
+pub fn changed(catalog: &CatalogSnapshot, statement: &SubscriptionStatement) -> SqlResult<ObjectDescriptor> {
+    let mut name = statement.name.clone();
+    if let SubscriptionAction::Create { connection, publications, options } = &statement.action {
+        if !catalog.is_superuser() {
+            return Err(denied("must be superuser to create subscriptions"));
+        }
+        check_unused(catalog, Class::Subscription, &name)?;
+        let mut own = Subscription {
+            connection: connection.clone(),
+            slot_name: Some(name.clone()),
+            enabled: options.enabled.unwrap_or(true),
+            synchronous_commit: "off".to_owned(),
+            ..Subscription::default()
+        };
+        edit_publications(&mut own.publications, PublicationEdit::Set, publications, &name)?;
+        set_options(&mut own, options);
+        let properties = Some(Properties::Subscription(own));
+        return Ok(ObjectDescriptor::with_properties(0, ObjectKind::Subscription, name, properties));
+    }
+    let object = catalog.unqualified(Class::Subscription, &name)?;
+    Securable::object(object).iter().try_for_each(|found| catalog.check_owner(found))?;
+    let mut own = object.subscription().cloned().unwrap_or_default();
+    check_state(&own, statement)?;
+    match &statement.action {
+        SubscriptionAction::Create { .. } | SubscriptionAction::Drop { .. } | SubscriptionAction::Refresh(_) => {}
+        SubscriptionAction::SetOptions(options) => set_options(&mut own, options),
+        SubscriptionAction::SetConnection(connection) => own.connection.clone_from(connection),
+        SubscriptionAction::ChangePublications(edit, names, _) => {
+            edit_publications(&mut own.publications, *edit, names, &name)?;
+        }
+        SubscriptionAction::Enable(enabled) => own.enabled = *enabled,
+        SubscriptionAction::Skip(lsn) => own.skip_lsn = lsn.as_deref().map_or(Ok(0), skipped_lsn)?,
+        SubscriptionAction::Comment(text) => own.comment.clone_from(text),
+        SubscriptionAction::Rename(new) => {
+            check_unused(catalog, Class::Subscription, new)?;
+            name.clone_from(new);
+        }
+    }
+    Ok(ObjectDescriptor { name, ..object.changed(Properties::Subscription(own)) })
+}
+
+/// Fails with 55000 if the statement needs an enabled or a disabled subscription, or one with a slot.
+fn check_state(own: &Subscription, statement: &SubscriptionStatement) -> SqlResult<()> {
+    let refused = |message: &str| SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
+    Err(match &statement.action {
+        SubscriptionAction::SetOptions(options) if own.enabled && options.slot_name == Some(None) => {
+            refused("cannot set slot_name = NONE for enabled subscription")
+        }
+        SubscriptionAction::Enable(true) if own.slot_name.is_none() => {
+            refused("cannot enable subscription that does not have a slot name")
+        }
+        SubscriptionAction::Refresh(_) if !own.enabled => {
+            refused("ALTER SUBSCRIPTION ... REFRESH is not allowed for disabled subscriptions")
+        }
+        SubscriptionAction::ChangePublications(edit, ..) if !own.enabled && statement.fetches_tables().is_some() => {
+            let verb = match edit {
+                PublicationEdit::Set => "SET",
+                PublicationEdit::Add => "ADD",
+                PublicationEdit::Drop => "DROP",
+            };
+            refused("ALTER SUBSCRIPTION with refresh is not allowed for disabled subscriptions")
+                .with_hint(format!("Use ALTER SUBSCRIPTION ... {verb} PUBLICATION ... WITH (refresh = false)."))
+        }
+        _ => return Ok(()),
+    })
+}
+
+fn set_options(own: &mut Subscription, options: &SubscriptionOptions) {
+    own.binary = options.binary.unwrap_or(own.binary);
+    own.streaming = options.streaming.unwrap_or(own.streaming);
+    own.disable_on_error = options.disable_on_error.unwrap_or(own.disable_on_error);
+    if let Some(slot_name) = &options.slot_name {
+        own.slot_name.clone_from(slot_name);
+    }
+    if let Some(level) = &options.synchronous_commit {
+        own.synchronous_commit.clone_from(level);
+    }
+}
+
+fn edit_publications(list: &mut Vec<String>, edit: PublicationEdit, names: &[String], subscription: &str) -> SqlResult<()> {
+    if let Some((_, name)) = names.iter().enumerate().find(|(at, name)| names[..*at].contains(name)) {
+        let message = format!("publication name \"{name}\" used more than once");
+        return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
+    }
+    if edit == PublicationEdit::Set {
+        list.clear();
+    }
+    let invalid = SqlState("42P17");
+    for name in names {
+        let (state, is) = match (list.iter().position(|known| known == name), edit) {
+            (None, PublicationEdit::Drop) => (invalid, "is not"),
+            (Some(at), PublicationEdit::Drop) => {
+                list.remove(at);
+                continue;
+            }
+            (Some(_), _) => (SqlState::DUPLICATE_OBJECT, "is already"),
+            (None, _) => {
+                list.push(name.clone());
+                continue;
+            }
+        };
+        return Err(SqlError::new(state, format!("publication \"{name}\" {is} in subscription \"{subscription}\"")));
+    }
+    if list.is_empty() { Err(SqlError::new(invalid, "cannot drop all the publications from a subscription")) } else { Ok(()) }
+}
+
+fn skipped_lsn(text: &str) -> SqlResult<u64> {
+    match text.parse::<Lsn>()? {
+        Lsn(0) => Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid WAL location (LSN): {text}"))),
+        Lsn(lsn) => Ok(lsn),
+    }
+}
+
+/// Fails with 55006 if the database `name`, whose catalog this is, has a subscription and so cannot be dropped.
+pub fn check_none(catalog: &CatalogSnapshot, name: &str) -> SqlResult<()> {
+    let detail = match catalog.subscriptions().count() {
+        0 => return Ok(()),
+        1 => "There is 1 subscription.".to_owned(),
+        count => format!("There are {count} subscriptions."),
+    };
+    let message = format!("database \"{name}\" is being used by logical replication subscription");
+    Err(SqlError::new(SqlState::OBJECT_IN_USE, message).with_detail(detail))
+}
