@@ -228,6 +228,9 @@ impl Server {
             reserved_connections: reserved_connections(settings),
             trusts_until_password: settings.security.insecure,
         });
+        let (address, tls) = (settings.advertise.clone(), self.tls.clone());
+        let backups = crate::backup::Scheduler { gateway: Arc::downgrade(&gateway), address, tls };
+        backups.start(self.stopping.subscribe()).context("starting the thread for scheduled backups")?;
         if !settings.security.insecure && gateway.awaits_first_password() {
             self.explain_first_password();
         }

@@ -1,21 +1,24 @@
 //! Takes a backup: exports the cluster's key ranges at one snapshot, and writes the files and the manifest.
 
-use std::{cell::Cell, collections::BTreeSet, convert::Infallible, time::Duration};
+use std::{cell::Cell, collections::{BTreeMap, BTreeSet}, convert::Infallible, time::Duration};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future::join_all, stream};
 use kv::{Clock, MonotonicClock};
 use platform::clock::SystemClock;
 use proto::{
     KeyRange,
+    version::Feature,
     wire::{ActivityRequest, BackupFile, BackupHold, BeginBackupRequest, BeginBackupResponse, ExportRequest},
 };
 use tokio::time::timeout;
+use tools::progress::{self, ProgressBar};
 
 use super::{
     Nodes, Storage,
-    format::{FORMAT, FileEntry, Manifest},
+    encryption::KeyMismatch,
+    format::{self, FORMAT, FileEntry, Manifest},
     nodes::service,
 };
 
@@ -38,38 +41,81 @@ const RENEW_EVERY: Duration = Duration::from_secs(session::backup_hold::TERM.as_
 /// skipped.
 const RENEW_PATIENCE: Duration = Duration::from_secs(3);
 
+/// Who takes a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trigger {
+    /// An operator, with `flaredb backup`.
+    Command {
+        /// Whether the backup is not throttled while SQL clients are busy.
+        full_speed: bool,
+    },
+    /// The cluster's schedule.
+    Schedule,
+}
+
 struct BackupJob<'a> {
     nodes: &'a Nodes,
     storage: &'a Storage,
+    trigger: Trigger,
     hold: BackupHold,
+    /// The id of the previous backup.
+    previous: Option<u64>,
+    /// The names of the previous backup's files, by their checksums.
+    earlier_files: BTreeMap<Vec<u8>, Option<String>>,
+    /// The number in the name of the next new file. `None` if files are named by their checksums.
+    next_file: Cell<Option<u64>>,
     busy: Cell<bool>,
     written: Cell<u64>,
 }
 
-/// Backs the cluster up. Returns the manifest and the bytes newly written. `full_speed` disables throttling.
-pub async fn take(nodes: &Nodes, storage: &Storage, full_speed: bool) -> anyhow::Result<(Manifest, u64)> {
-    let borders = borders(nodes, storage).await?;
+/// Backs the cluster up. Returns the manifest and the bytes newly written.
+pub async fn take(nodes: &Nodes, storage: &Storage, trigger: Trigger) -> anyhow::Result<(Manifest, u64)> {
+    let needed = Feature::LogicalReplication.since();
+    let has_names = nodes.cluster_version().await? >= needed;
+    ensure!(has_names || !storage.is_encrypted(), "an encrypted backup needs cluster version {needed}: upgrade first");
+    storage.check_cluster(nodes.cluster).await?;
+    let previous = previous_backup(nodes, storage).await?;
+    let borders = borders(nodes, previous.as_ref()).await?;
+    let earlier_files = previous.iter().flat_map(Manifest::all_files);
     let begun = nodes.call(None, async |node| service(node).begin_backup(BeginBackupRequest {}).await).await?;
     let hold = begun.hold.context("the node has named no snapshot")?;
-    let taking = BackupJob { nodes, storage, hold, busy: Cell::new(false), written: Cell::new(0) };
+    let job = BackupJob {
+        nodes,
+        storage,
+        trigger,
+        hold,
+        previous: previous.as_ref().map(|manifest| manifest.id),
+        earlier_files: earlier_files.map(|file| (file.sha256.clone(), file.name.clone())).collect(),
+        next_file: Cell::new(has_names.then_some(0)),
+        busy: Cell::new(false),
+        written: Cell::new(0),
+    };
+    let full_speed = trigger == Trigger::Command { full_speed: true };
     let taken = tokio::select! {
-        taken = taking.run(begun, &borders) => taken,
-        never = taking.keep_hold() => match never {},
-        never = taking.watch_clients(), if !full_speed => match never {},
+        taken = job.run(begun, &borders) => taken,
+        never = job.keep_hold() => match never {},
+        never = job.watch_clients(), if !full_speed => match never {},
     };
     // Ignore a failure: the snapshot's protection from garbage collection expires by itself.
     let _ = timeout(RENEW_PATIENCE, nodes.call(None, async |node| service(node).end_backup(hold).await)).await;
-    Ok((taken?, taking.written.get()))
+    Ok((taken?, job.written.get()))
 }
 
-/// Returns the keys at which to divide the backup into files. They are the same as in this cluster's previous backup,
-/// if there is one, and otherwise the region boundaries.
-async fn borders(nodes: &Nodes, storage: &Storage) -> anyhow::Result<BTreeSet<Bytes>> {
-    if let Some(id) = storage.ids().await?.pop()
-        && let Ok(last) = storage.manifest(Some(id)).await
-        && last.cluster == nodes.cluster
-    {
-        return Ok(last.files.into_iter().map(|file| file.start.into()).collect());
+/// Returns the newest backup in the location, if it is of this cluster and its manifest is intact. Fails if it has
+/// another key, because all files of a location share one.
+async fn previous_backup(nodes: &Nodes, storage: &Storage) -> anyhow::Result<Option<Manifest>> {
+    let Some(id) = storage.ids().await?.pop() else { return Ok(None) };
+    match storage.manifest(id).await {
+        Err(error) if error.is::<KeyMismatch>() => Err(error),
+        manifest => Ok(manifest.ok().filter(|manifest| manifest.cluster == nodes.cluster)),
+    }
+}
+
+/// Returns the keys at which to divide the backup into files. They are the same as in the `previous` backup, if there
+/// is one, and otherwise the region boundaries.
+async fn borders(nodes: &Nodes, previous: Option<&Manifest>) -> anyhow::Result<BTreeSet<Bytes>> {
+    if let Some(previous) = previous {
+        return Ok(previous.files.iter().map(|file| file.start.clone().into()).collect());
     }
     let mut borders = BTreeSet::<Bytes>::new();
     loop {
@@ -87,13 +133,20 @@ impl BackupJob<'_> {
     async fn run(&self, begun: BeginBackupResponse, borders: &BTreeSet<Bytes>) -> anyhow::Result<Manifest> {
         let catalog = self.store(&[], begun.catalog.context("the node has sent no catalog")?).await?;
         let pieces = Vec::from_iter(begun.ranges.into_iter().flat_map(|range| KeyRange::from(range).cut_at(borders)));
-        let progress = tools::progress::bar("backing up", pieces.len(), "ranges");
+        let progress = match self.trigger {
+            Trigger::Command { .. } => progress::bar("backing up", pieces.len(), "ranges"),
+            Trigger::Schedule => ProgressBar::hidden(),
+        };
         let exports = stream::iter(pieces).map(|piece| self.export(piece)).buffer_unordered(WORKERS);
         let mut files: Vec<FileEntry> = exports.inspect(|_| progress.inc(1)).try_concat().await?;
         files.sort_by(|a, b| a.start.cmp(&b.start));
         // Renew the snapshot's protection from garbage collection one last time. If this succeeds, the protection has
         // never lapsed, so GC cannot have removed rows during the export.
         self.nodes.call(None, async |node| service(node).renew_backup(self.hold).await).await?;
+        if let Some(id) = self.previous {
+            let message = "a schedule has deleted the previous backup, whose files this one shares: take it again";
+            ensure!(self.storage.ids().await?.contains(&id), message);
+        }
         let manifest = Manifest {
             format: FORMAT,
             id: self.hold.ts,
@@ -102,6 +155,7 @@ impl BackupJob<'_> {
             catalog,
             files,
             cluster_version: Some(self.nodes.cluster_version().await?).filter(|version| *version > 1),
+            scheduled: self.trigger == Trigger::Schedule,
         };
         self.storage.put_manifest(&manifest).await?;
         Ok(manifest)
@@ -126,7 +180,14 @@ impl BackupJob<'_> {
     }
 
     async fn store(&self, start: &[u8], file: BackupFile) -> anyhow::Result<FileEntry> {
-        let entry = FileEntry::of(start, &file);
+        let mut entry = FileEntry::of(start, &file, None);
+        entry.name = match self.earlier_files.get(&entry.sha256) {
+            Some(name) => name.clone(),
+            None => self.next_file.get().map(|number| {
+                self.next_file.set(Some(number + 1));
+                format::file_path(self.hold.ts, number)
+            }),
+        };
         let written = self.storage.put_file(&entry, file.content).await?;
         self.written.update(|before| before + written);
         Ok(entry)

@@ -1,5 +1,5 @@
-//! The client side of backup and restore, as run by the command line. The nodes export and ingest sorted runs of keys
-//! (`session::backup`). This module moves them between the nodes and the backup storage.
+//! Backup and restore, as run by the command line or by the node that has the cluster's schedule. The nodes export and
+//! ingest sorted runs of keys (`session::backup`). This module moves them between the nodes and the backup storage.
 //!
 //! ```text
 //!   nodes ── Export ──► take ──► storage: DIR, s3://, gs://, az:// ──► restore ── RestoreRows ──► nodes of a new cluster
@@ -10,14 +10,27 @@
 //!
 //! Backups in one location share files. A backup splits its key ranges where the previous one did, and stores only the
 //! files that have changed.
+//!
+//! A schedule also stores the change log ([`Scheduler`]). A restore applies it to a backup's rows on their way to the
+//! nodes ([`RestorePoint`]).
 
 mod create;
+mod encryption;
 pub mod format;
+mod log_writer;
+mod net_changes;
 mod nodes;
 mod restore;
+mod restore_point;
+mod retention;
+mod scheduler;
 mod storage;
+mod timeline;
 
-pub use create::take;
+pub use create::{Trigger, take};
+pub use encryption::EncryptionKey;
 pub use nodes::Nodes;
-pub use restore::{restore, verify};
+pub use restore::restore;
+pub use restore_point::{RestorePlan, RestorePoint};
+pub use scheduler::{Scheduler, prepare_location};
 pub use storage::Storage;

@@ -17,7 +17,7 @@ use platform::{
 };
 use proto::{
     KeyRange,
-    wire::{ClusterStatusResponse, RegionStatus, ScanRegionsRequest, StoreState},
+    wire::{BackupSchedule, BackupScheduleState, ClusterStatusResponse, GetBackupScheduleRequest, RegionStatus, ScanRegionsRequest, SetBackupScheduleRequest, StoreState},
 };
 use tonic::{Code, Response, Status, transport::Channel};
 
@@ -62,8 +62,20 @@ impl Nodes {
         Ok(Nodes { cluster: status.cluster_id, all: addresses.map(node).collect::<anyhow::Result<_>>()? })
     }
 
+    /// Replaces the cluster's backup schedule, or removes it.
+    pub async fn set_schedule(&self, schedule: Option<BackupSchedule>) -> anyhow::Result<()> {
+        let request = SetBackupScheduleRequest { schedule };
+        self.call(None, async |node| service(node).set_backup_schedule(request.clone()).await).await.map(drop)
+    }
+
+    /// Returns the cluster's backup schedule with its progress, if it has one.
+    pub async fn schedule(&self) -> anyhow::Result<Option<BackupScheduleState>> {
+        let request = GetBackupScheduleRequest {};
+        Ok(self.call(None, async |node| service(node).get_backup_schedule(request).await).await?.state)
+    }
+
     /// Asks PD for the active cluster version.
-    pub(super) async fn cluster_version(&self) -> anyhow::Result<u32> {
+    pub async fn cluster_version(&self) -> anyhow::Result<u32> {
         let request = proto::wire::ClusterStatusRequest {};
         let status = self.call(None, async |node| AdminClient::new(node).cluster_status(request).await).await?;
         Ok(proto::wire::ClusterVersion::or_first(status.version).active)

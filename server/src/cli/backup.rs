@@ -1,18 +1,28 @@
 //! `flaredb backup` and `flaredb restore`.
 
-use anyhow::Context;
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use platform::stubs::admin_client::AdminClient;
-use proto::{Timestamp, wire::ClusterStatusRequest};
+use kv::Clock;
+use platform::{clock::SystemClock, stubs::admin_client::AdminClient};
+use proto::{
+    Timestamp,
+    wire::{BackupSchedule, BackupScheduleState, ClusterStatusRequest},
+};
 use serde_json::{Value, json};
+use session::{backup::BackupStatus, statement::AsOfTime, types::FormatSettings};
 use tools::{
     output::{Output, Table},
     remote::{EndpointOptions, said},
 };
 
 use crate::backup::{
-    Nodes, Storage,
-    format::Manifest,
+    EncryptionKey, Nodes, RestorePlan, RestorePoint, Storage, Trigger,
+    format::{Manifest, rounded_up, time_text},
     {self},
 };
 
@@ -23,12 +33,15 @@ const COLUMNS: [&str; 5] = ["id", "snapshot_at", "files", "keys", "bytes"];
 #[command(subcommand_negates_reqs = true)]
 pub struct BackupOptions {
     /// Where to store the backup: a local DIR, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH. Unchanged
-    /// files of earlier backups there are reused.
+    /// files of the previous backup there are reused.
     #[arg(long, value_name = "PLACE", required = true)]
     to: Option<String>,
     /// Runs at full speed, instead of slowing down while SQL clients are busy.
     #[arg(long)]
     full_speed: bool,
+    /// The file with the key that encrypts the place: 64 hexadecimal digits. A schedule reads it on every node.
+    #[arg(long, value_name = "FILE", global = true)]
+    key_file: Option<PathBuf>,
     #[command(flatten)]
     remote: EndpointOptions,
     /// The output format.
@@ -40,14 +53,46 @@ pub struct BackupOptions {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Reads all files of a backup and checks them. Needs no cluster.
+    /// Reads all files that a restore would need, and checks them. Needs no cluster.
     Verify(Source),
-    /// Lists the backups in a location, oldest first. Needs no cluster.
+    /// Lists the backups in a location, oldest first, with the times that each can restore. Needs no cluster.
     List {
         /// The backup location, as given to `backup --to`.
         #[arg(long, value_name = "PLACE")]
         from: String,
     },
+    /// Makes the cluster write backups and its change log by itself, so that any moment can be restored.
+    #[command(subcommand)]
+    Schedule(ScheduleCommand),
+}
+
+#[derive(Debug, Subcommand)]
+enum ScheduleCommand {
+    /// Sets the cluster's schedule, or replaces it with all its options.
+    Set(ScheduleOptions),
+    /// Shows the schedule, the restorable times and the last error.
+    Show,
+    /// Stops the scheduled backups and the change log. Their files stay.
+    Remove,
+}
+
+#[derive(Args, Debug)]
+struct ScheduleOptions {
+    /// Where the nodes write: a DIR that all of them share, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH.
+    #[arg(long, value_name = "PLACE")]
+    to: String,
+    /// The interval between backups.
+    #[arg(long, value_name = "DURATION", default_value = "1day", value_parser = humantime::parse_duration)]
+    every: Duration,
+    /// How far back the cluster stays restorable. Older files are deleted.
+    #[arg(long, value_name = "DURATION", default_value = "7days", value_parser = humantime::parse_duration)]
+    keep: Duration,
+    /// The interval at which the change log is written. The loss of the whole cluster loses about this much.
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = humantime::parse_duration)]
+    log_every: Duration,
+    /// How long the cluster keeps old row versions for the log while the place is unreachable.
+    #[arg(long, value_name = "DURATION", default_value = "1day", value_parser = humantime::parse_duration)]
+    catch_up: Duration,
 }
 
 #[derive(Args, Debug)]
@@ -55,7 +100,11 @@ struct Source {
     /// The backup location, as given to `backup --to`.
     #[arg(long, value_name = "PLACE")]
     from: String,
-    /// The id of the backup [default: the newest]
+    /// The time, as for AS OF SYSTEM TIME: '2026-01-31 12:00:00+01', '-10min' or a timestamp of the cluster. The default
+    /// zone is UTC [default: that of the backup --id, or else the latest]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = parse_time)]
+    to_time: Option<Timestamp>,
+    /// The id of the backup [default: the last one before the time]
     #[arg(long)]
     id: Option<u64>,
 }
@@ -65,6 +114,15 @@ struct Source {
 pub struct RestoreOptions {
     #[command(flatten)]
     source: Source,
+    /// Restores only this database, into a cluster that is in use.
+    #[arg(long, value_name = "NAME", requires = "new_name")]
+    database: Option<String>,
+    /// The name of the restored database. No database may have it yet.
+    #[arg(long = "as", value_name = "NAME", requires = "database")]
+    new_name: Option<String>,
+    /// The file with the key that encrypts the place.
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
     #[command(flatten)]
     remote: EndpointOptions,
     /// The output format.
@@ -72,10 +130,41 @@ pub struct RestoreOptions {
     output: Output,
 }
 
+fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
+    // An absolute time is compared with the end of the log, not with this machine's clock.
+    let is_relative = text.trim_start().starts_with(['-', '+']);
+    let now = if is_relative { Timestamp::new(SystemClock.wall_ms(), 0) } else { Timestamp::MAX };
+    let resolved = AsOfTime::Text(text.to_owned()).resolve(now, &FormatSettings::default());
+    resolved.map_err(|_| "say when ('2026-01-31 12:00:00+00'), how long ago ('-10min'), or a timestamp of the cluster")
+}
+
+fn open(place: &str, create: bool, key_file: Option<&Path>) -> anyhow::Result<Storage> {
+    Storage::open(place, create, key_file.map(EncryptionKey::read).transpose()?)
+}
+
 impl Source {
-    async fn open(&self) -> anyhow::Result<(Manifest, Storage)> {
-        let storage = Storage::open(&self.from, false)?;
-        Ok((storage.manifest(self.id).await?, storage))
+    async fn open(&self, key_file: Option<&Path>) -> anyhow::Result<(RestorePlan, Storage)> {
+        let storage = open(&self.from, false, key_file)?;
+        Ok((RestorePlan::choose(&storage, self.id, self.to_time).await?, storage))
+    }
+}
+
+impl ScheduleOptions {
+    fn schedule(&self, key_file: Option<&Path>) -> anyhow::Result<BackupSchedule> {
+        // The nodes have other working directories than this command.
+        let absolute = |path: &Path| {
+            let text = std::path::absolute(path)?.into_os_string().into_string();
+            text.ok().with_context(|| format!("{} is not UTF-8", path.display()))
+        };
+        let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        Ok(BackupSchedule {
+            location: if self.to.contains("://") { self.to.clone() } else { absolute(Path::new(&self.to))? },
+            key_file: key_file.map(absolute).transpose()?.unwrap_or_default(),
+            backup_interval_ms: ms(self.every),
+            retention_ms: ms(self.keep),
+            log_interval_ms: ms(self.log_every),
+            catch_up_ms: ms(self.catch_up),
+        })
     }
 }
 
@@ -89,55 +178,127 @@ async fn nodes(remote: &EndpointOptions) -> anyhow::Result<Nodes> {
 }
 
 fn row(manifest: &Manifest) -> Vec<Value> {
-    let at = time::OffsetDateTime::from_unix_timestamp((Timestamp(manifest.id).physical_ms() / 1000) as i64).ok();
     vec![
         // The id is a string, because many JSON parsers round numbers of this size.
         json!(manifest.id.to_string()),
-        json!(at.map(|at| format!("{}T{:02}:{:02}:{:02}Z", at.date(), at.hour(), at.minute(), at.second()))),
+        json!(time_text(Timestamp(manifest.id))),
         json!(manifest.all_files().count()),
         json!(manifest.all_files().map(|file| file.rows).fold(0, u64::saturating_add)),
         json!(manifest.all_files().map(|file| file.bytes).fold(0, u64::saturating_add)),
     ]
 }
 
-fn report(manifest: &Manifest, column: &'static str, value: Value, output: Output) -> String {
-    let mut table = Table::new(&[&COLUMNS[..], &[column]].concat());
-    table.row([row(manifest), vec![value]].concat());
+/// Returns the first and the last restorable time of a window, as `--to-time` accepts them.
+fn window_ends(window: Option<(Timestamp, Timestamp)>) -> [Value; 2] {
+    let window = window.map(|(from, to)| (rounded_up(from), to)).filter(|(from, to)| from <= to);
+    [json!(window.map(|(from, _)| time_text(from))), json!(window.map(|(_, to)| time_text(to)))]
+}
+
+fn render(fields: impl IntoIterator<Item = (&'static str, Value)>, output: Output) -> String {
+    let (columns, values): (Vec<_>, Vec<_>) = fields.into_iter().unzip();
+    let mut table = Table::new(&columns);
+    table.row(values);
     table.render_one(output)
 }
 
-/// Takes, verifies or lists backups.
+fn report(plan: &RestorePlan, outcome: &str, output: Output) -> String {
+    let more = [("time", json!(time_text(plan.ts))), ("outcome", json!(outcome))];
+    render(COLUMNS.into_iter().zip(row(&plan.manifest)).chain(more), output)
+}
+
+fn describe(state: &BackupScheduleState, output: Output) -> String {
+    let (schedule, status) = (state.schedule.clone().unwrap_or_default(), BackupStatus::of(state));
+    let duration = |ms| json!(humantime::format_duration(Duration::from_millis(ms)).to_string());
+    let [from, to] = window_ends(status.restorable);
+    let fields = [
+        ("place", json!(schedule.location)),
+        ("key_file", json!(Some(schedule.key_file).filter(|path| !path.is_empty()))),
+        ("every", duration(schedule.backup_interval_ms)),
+        ("keep", duration(schedule.retention_ms)),
+        ("log_every", duration(schedule.log_interval_ms)),
+        ("catch_up", duration(schedule.catch_up_ms)),
+        ("store", json!((state.owner != 0).then_some(state.store))),
+        ("last_backup", json!(status.last_backup.map(time_text))),
+        ("restorable_from", from),
+        ("restorable_to", to),
+        ("last_gap_at", json!((state.gap_since != 0).then(|| time_text(Timestamp(state.gap_since))))),
+        ("error", json!(status.error)),
+    ];
+    render(fields, output)
+}
+
+/// Takes, verifies, lists or schedules backups.
 pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
+    let (key_file, output) = (options.key_file.as_deref(), options.output);
     match &options.verb {
         None => {
             let nodes = nodes(&options.remote).await?;
-            let storage = Storage::open(&options.to.context("--to is missing")?, true)?;
-            let (manifest, written) = backup::take(&nodes, &storage, options.full_speed).await?;
-            Ok(report(&manifest, "new_bytes", json!(written), options.output))
+            let storage = open(options.to.as_deref().context("--to is missing")?, true, key_file)?;
+            let trigger = Trigger::Command { full_speed: options.full_speed };
+            let (manifest, written) = backup::take(&nodes, &storage, trigger).await?;
+            Ok(render(COLUMNS.into_iter().zip(row(&manifest)).chain([("new_bytes", json!(written))]), output))
         }
         Some(BackupCommand::Verify(source)) => {
-            let (manifest, storage) = source.open().await?;
-            backup::verify(&storage, &manifest).await?;
-            Ok(report(&manifest, "outcome", json!("verified"), options.output))
+            let (plan, storage) = source.open(key_file).await?;
+            plan.verify(&storage).await?;
+            Ok(report(&plan, "verified", output))
         }
         Some(BackupCommand::List { from }) => {
-            let (storage, mut table) = (Storage::open(from, false)?, Table::new(&COLUMNS));
-            for id in storage.ids().await? {
-                table.row(row(&storage.manifest(Some(id)).await?));
+            let storage = open(from, false, key_file)?;
+            let mut table = Table::new(&[&COLUMNS[..], &["restorable_from", "restorable_to"]].concat());
+            for (id, until) in storage.windows().await? {
+                let window = window_ends(until.map(|until| (Timestamp(id), until)));
+                table.row([row(&storage.manifest(id).await?), window.to_vec()].concat());
             }
-            Ok(table.render(options.output))
+            Ok(table.render(output))
+        }
+        Some(BackupCommand::Schedule(verb)) => {
+            let nodes = nodes(&options.remote).await?;
+            match verb {
+                ScheduleCommand::Set(new) => nodes.set_schedule(Some(new.schedule(key_file)?)).await?,
+                ScheduleCommand::Show => {}
+                ScheduleCommand::Remove => {
+                    nodes.set_schedule(None).await?;
+                    return Ok(render([("outcome", json!("removed"))], output));
+                }
+            }
+            Ok(describe(&nodes.schedule().await?.context("the cluster has no backup schedule")?, output))
         }
     }
 }
 
-/// Restores a backup.
+/// Restores a cluster or one database. Nothing is changed before all files have been checked.
 pub async fn restore(options: RestoreOptions) -> anyhow::Result<String> {
-    let (manifest, storage) = options.source.open().await?;
-    let restored = backup::restore(&nodes(&options.remote).await?, &storage, &manifest).await?;
-    Ok(report(
-        &manifest,
-        "outcome",
-        json!(if restored { "restored" } else { "restored before, nothing was changed" }),
-        options.output,
-    ))
+    let (plan, storage) = options.source.open(options.key_file.as_deref()).await?;
+    let nodes = nodes(&options.remote).await?;
+    let point = RestorePoint::open(&storage, &plan).await?;
+    let (needed, active) = (point.cluster_version(), nodes.cluster_version().await?);
+    ensure!(
+        needed <= active,
+        "the backup has cluster version {needed}, and the cluster only {active}: upgrade it first"
+    );
+    let outcome = match options.database.zip(options.new_name) {
+        Some((database, new_name)) => {
+            let restored = backup::database::restore_database(&nodes, &point, &database, &new_name).await?;
+            restored.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+            "restored"
+        }
+        None if backup::restore(&nodes, &point).await? => "restored",
+        None => "restored before, nothing was changed",
+    };
+    Ok(report(&plan, outcome, options.output))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shown_time_can_be_given_back() {
+        let ts = Timestamp::new(1_798_761_600_123, 0);
+        for text in [time_text(ts), ts.to_string(), "2027-01-01 01:00:00.123+01".to_owned()] {
+            assert_eq!(parse_time(&text), Ok(ts), "{text}");
+        }
+        assert!(parse_time("-10min").is_ok() && parse_time("soon").is_err());
+    }
 }

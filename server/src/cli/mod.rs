@@ -40,9 +40,9 @@ enum Command {
     Ctl(CtlOptions),
     /// Creates certificates for nodes, administrators and clients.
     Cert(cert::CertOptions),
-    /// Backs up the whole cluster at one timestamp, while clients go on writing.
+    /// Backs up the whole cluster while clients go on writing, now or on a schedule.
     Backup(backup::BackupOptions),
-    /// Restores a backup into a new cluster of any size. May be repeated after a failure.
+    /// Restores a backup or a point in time into a new cluster, or one database into a running cluster.
     Restore(backup::RestoreOptions),
     /// Runs a test workload against a database, and checks the recorded transactions for anomalies.
     Workload(WorkloadOptions),
@@ -96,6 +96,8 @@ mod tests {
             "flaredb ctl --endpoint h:1 store list",
             "flaredb ctl --endpoint h:1 pd leader",
             "flaredb ctl cluster finalize-upgrade",
+            "flaredb backup schedule set --to s3://b/p --every 6h --keep 14days --key-file k --endpoint h:1",
+            "flaredb restore --from d --to-time -10min --database shop --as shop_before",
             "flaredb debug bundle --endpoint h:1 --out f",
             "flaredb generate completions bash",
             "flaredb generate man --out d",

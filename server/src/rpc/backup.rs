@@ -10,13 +10,13 @@ use proto::{
     Timestamp,
     wire::{
         ActivityRequest, ActivityResponse, BackupFile, BackupHold, BeginBackupRequest, BeginBackupResponse,
-        BeginRestoreRequest, BeginRestoreResponse, Done, ExportRequest, ExportResponse, RestoreRequest,
+        BeginRestoreRequest, BeginRestoreResponse, Done, ExportRequest, ExportResponse, GetBackupScheduleRequest, GetBackupScheduleResponse, RestoreRequest, SetBackupScheduleRequest,
     },
 };
 use tonic::{Request, Response, Status, async_trait};
 
 use super::services::{Answer, Services, done, sql_status};
-use crate::backup::format;
+use crate::backup::{format, prepare_location};
 
 async fn packed(run: SortedRun) -> Result<Option<BackupFile>, Status> {
     on_thread(move || format::pack(&run)).await.map(Some).map_err(|error| Status::internal(error.to_string()))
@@ -28,6 +28,21 @@ async fn unpacked(content: Bytes) -> Result<SortedRun, Status> {
 
 #[async_trait]
 impl Backup for Services {
+    async fn set_backup_schedule(&self, request: Request<SetBackupScheduleRequest>) -> Answer<Done> {
+        let (gateway, SetBackupScheduleRequest { schedule }) = (self.gateway()?, request.into_inner());
+        if let Some(schedule) = &schedule {
+            gateway.check_backup_schedule(schedule).await.map_err(sql_status)?;
+            let status = self.node.pd_client().cluster_status().await;
+            let cluster = status.map_err(|error| Status::unavailable(error.to_string()))?.cluster_id;
+            let prepared = prepare_location(schedule, cluster).await;
+            prepared.map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
+        }
+        done(gateway.set_backup_schedule(schedule).await)
+    }
+    async fn get_backup_schedule(&self, _: Request<GetBackupScheduleRequest>) -> Answer<GetBackupScheduleResponse> {
+        let state = self.gateway()?.backup_schedule().await.map_err(sql_status)?;
+        Ok(Response::new(GetBackupScheduleResponse { state }))
+    }
     async fn begin_backup(&self, _: Request<BeginBackupRequest>) -> Answer<BeginBackupResponse> {
         let contents = self.gateway()?.begin_backup().await.map_err(sql_status)?;
         tracing::info!(backup = contents.ts.0, "a backup begins");

@@ -78,6 +78,11 @@ pub fn own(database: u32, schema: &str) -> Option<&str> {
     }
 }
 
+/// Strips the database prefix from a stored name, whichever database it belongs to.
+pub fn unprefixed(schema: &str) -> &str {
+    schema.split_once(SEPARATOR).map_or(schema, |(_, schema)| schema)
+}
+
 fn table(table: &Table, schema: &str) -> Table {
     match table.schema == schema {
         true => Arc::clone(table),

@@ -8,11 +8,14 @@ use std::{
 };
 
 use anyhow::Context;
+use platform::stubs::backup_client::BackupClient;
+use proto::wire::BeginRestoreRequest;
 use serde_json::Value;
 use tests::{
     cluster::{Cluster, READY_LIMIT, binary, connect, output, refusal, rows},
     wait,
 };
+use tonic::transport::Channel;
 
 const SCHEMA: &str = "
     CREATE TYPE mood AS ENUM ('sad', 'glad');
@@ -75,6 +78,12 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
     fs::write(&of_rows, vec![0; fs::read(&of_rows).unwrap().len()]).unwrap();
     assert!(verify().unwrap_err().to_string().contains("checksum is wrong"));
     assert!(restore(to).unwrap_err().to_string().contains("checksum is wrong"));
+    assert!(!to.log().contains("a restore begins"), "files are checked before anything changes");
+
+    // Leave the cluster as an interrupted restore does.
+    let begin = BeginRestoreRequest { ts: first["id"].as_str().unwrap().parse().unwrap(), ..Default::default() };
+    let channel = Channel::from_shared(format!("http://{}", to.address())).unwrap().connect().await.unwrap();
+    BackupClient::new(channel).begin_restore(begin).await.unwrap();
     assert_eq!(
         (refusal(&new, "TABLE people").await, refusal(&new, "CREATE TABLE t ()").await),
         ("42P01".into(), "55000".into())

@@ -79,7 +79,7 @@ pub const REPLICATION_ORIGINS: u32 = 19;
 pub const SUBSCRIPTION_STATE: u32 = 20;
 /// The id of the internal table that stores the backup schedule's state.
 pub const BACKUP_SCHEDULE: u32 = 21;
-/// The system tables that a backup includes. The others are specific to one cluster or can be rebuilt.
+/// The system tables in a backup's catalog. [`STATISTICS`] is backed up like rows; the others belong to one cluster.
 pub const BACKED_UP: [u32; 8] = [DESCRIPTORS, NAMES, COUNTERS, SEQUENCES, SEQUENCE_VALUES, OBJECTS, ROLES, PROTECTIONS];
 
 /// The id of the stored counter that holds the catalog version.

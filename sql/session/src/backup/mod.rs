@@ -10,19 +10,29 @@
 //!
 //! Two things could delete rows that a backup still needs. Garbage collection is held back by a snapshot that each node
 //! keeps open. The deletion of dropped tables is held back by a replicated [`hold`].
+//!
+//! With a schedule, one node takes the backups by itself ([`BackupTerm`]), and also stores the changes between them
+//! ([`ChangeLog`]). The tool applies those to a backup's runs, so the cluster restores any time in the same way.
 
+mod change_log;
+mod live_keys;
 mod restore;
-
-use std::collections::BTreeSet;
+mod schedule;
 
 use bytes::Bytes;
-use catalog::{CatalogSnapshot, descriptor::TEMPORARY, error::SqlResult, garbage, store};
+use catalog::{error::SqlResult, garbage, store};
 use kv::{ScanOptions, SortedRun, SortedRunBuilder, Txn};
 use proto::{
     KeyRange, Timestamp,
     keyspace::{FIRST_USER_TABLE, NAMESPACES_KEYSPACE, SQL_KEYSPACE, keyspace_range, table_prefix, table_range},
+    version::Feature,
 };
 
+pub use self::{
+    change_log::ChangeLog,
+    live_keys::{LiveKeys, permanent_catalog},
+    schedule::{BackupStatus, BackupTerm, ScheduleClaim},
+};
 use crate::{backup_hold as hold, gateway::Gateway, thread::yield_now};
 
 /// Target size of an exported run (a sorted batch of rows). The run ends with the row that reaches this size.
@@ -45,15 +55,18 @@ pub struct Contents {
     pub ranges: Vec<KeyRange>,
 }
 
-/// Returns the key ranges that hold user data: that of the SQL tables, and that of the public KV service's namespaces.
-fn data_ranges() -> [KeyRange; 2] {
+/// Returns the key ranges that a backup holds besides the catalog, in key order: those of the planner's statistics, of
+/// the SQL tables with the large objects, and of the public KV service's namespaces.
+pub fn data_ranges() -> [KeyRange; 3] {
     [
+        table_range(SQL_KEYSPACE, store::STATISTICS),
         KeyRange::new(table_prefix(SQL_KEYSPACE, FIRST_USER_TABLE), keyspace_range(SQL_KEYSPACE).end),
         KeyRange::new(keyspace_range(NAMESPACES_KEYSPACE).end, Bytes::new()),
     ]
 }
 
-fn catalog_ranges() -> impl Iterator<Item = KeyRange> {
+/// Returns the key ranges of a backup's catalog, in key order.
+pub fn catalog_ranges() -> impl Iterator<Item = KeyRange> {
     store::BACKED_UP
         .into_iter()
         .map(|table| table_range(SQL_KEYSPACE, table))
@@ -69,25 +82,6 @@ async fn catalog_rows(txn: &Txn) -> SqlResult<Vec<(Bytes, Bytes)>> {
         }
     }
     Ok(rows)
-}
-
-/// Returns the catalog keys of temporary objects and the key ranges of their rows, which a backup leaves out.
-fn temporary(all: &CatalogSnapshot) -> (BTreeSet<Bytes>, Vec<KeyRange>) {
-    let (mut keys, mut ranges) = (BTreeSet::new(), Vec::new());
-    for database in all.databases() {
-        let own = all.of_database(database.id);
-        for table in
-            own.tables().filter(|table| table.schema.starts_with(TEMPORARY)).filter_map(|table| all.by_id(table.id))
-        {
-            keys.insert(store::id_key(store::DESCRIPTORS, table.id));
-            ranges.push(store::rows_of(table.storage_id));
-        }
-        let sequences = own.sequences().filter(|sequence| sequence.schema.starts_with(TEMPORARY));
-        keys.extend(sequences.map(|sequence| store::id_key(store::SEQUENCES, sequence.id)));
-        let objects = own.objects().filter(|object| object.schema.starts_with(TEMPORARY));
-        keys.extend(objects.map(|object| store::id_key(store::OBJECTS, object.id)));
-    }
-    (keys, ranges)
 }
 
 /// Returns `range` minus `holes`. The holes lie inside the range and may overlap.
@@ -112,22 +106,22 @@ impl Gateway {
         self.pin(txn.start_ts());
         store::next_id(&txn).await?;
         let catalog = store::load(&txn).await?;
-        let (left_out, mut holes) = temporary(&catalog);
+        let temporary = catalog.tables().filter(|table| live_keys::is_temporary(&table.schema));
+        let mut holes = Vec::from_iter(temporary.map(|table| store::rows_of(table.storage_id)));
         let noted = garbage::notes(&txn).await?.into_iter().map(|note| note.garbage);
         holes.extend(noted.filter(|garbage| !garbage.is_published(&catalog)).map(garbage::Garbage::keys));
-        let mut rows = SortedRunBuilder::default();
-        catalog_rows(&txn)
-            .await?
-            .iter()
-            .filter(|(key, _)| !left_out.contains(key))
-            .for_each(|(key, value)| rows.push(key, value));
-        let [tables, namespaces] = data_ranges();
-        let ranges = [without(tables, holes), vec![namespaces]].concat();
+        let records = catalog_rows(&txn).await?;
+        let records = permanent_catalog(records.iter().map(|(key, value)| (&key[..], &value[..])))?;
+        let [statistics, tables, namespaces] = data_ranges();
+        // Release 0.1.0 refuses to restore statistics.
+        let has_statistics = self.config().pd.cluster_version().await?.allows(Feature::LogicalReplication);
+        let statistics = Vec::from_iter(has_statistics.then_some(statistics));
+        let ranges = [statistics, without(tables, holes), vec![namespaces]].concat();
         Ok(Contents {
             hold,
             ts: txn.start_ts(),
             next_id: self.config().pd.alloc_ids(1).await?,
-            catalog: rows.sort()?,
+            catalog: records,
             ranges,
         })
     }

@@ -1,13 +1,15 @@
 //! Restore into a new cluster. Tables keep their ids, so rows are loaded under the keys that they had.
 //!
-//! Two catalog counters record the state of a restore. `RESTORED` holds the backup's timestamp. `NEXT_ID`, the counter
+//! Two catalog counters record the state of a restore. `RESTORED` holds the restored time. `NEXT_ID`, the counter
 //! for object ids, holds the special value `RESTORING` until the restore ends, so that no object can be created.
 
 use bytes::Bytes;
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
+    object,
     role::LAST_SYSTEM_OID,
     store::{self, CATALOG_VERSION, NEXT_ID, RESTORED, RESTORING, counter, set_counter},
+    subscription,
 };
 use kv::{CommitOptions, CommitTsFloor, SortedRun, Txn};
 use proto::{
@@ -15,7 +17,7 @@ use proto::{
     keyspace::{FIRST_USER_TABLE, NAMESPACES_KEYSPACE, keyspace_range},
 };
 
-use super::{catalog_ranges, catalog_rows, data_ranges};
+use super::{catalog_ranges, catalog_rows, data_ranges, live_keys::system_table, schedule};
 use crate::gateway::{Gateway, split};
 
 /// Maximum number of ids that PD allocates in one request.
@@ -40,7 +42,8 @@ async fn stage(txn: &Txn, backup: Timestamp) -> SqlResult<Stage> {
     match counter(txn, RESTORED).await? {
         None => Ok(Stage::NotBegun),
         Some(other) if other != backup.0 => {
-            Err(refused(&format!("the cluster has received another backup, {other}: restore into a new cluster")))
+            let earlier = format!("the cluster has received another restore (--to-time {})", Timestamp(other));
+            Err(refused(&format!("{earlier}: repeat that one, or restore into a new cluster")))
         }
         Some(_) if counter(txn, NEXT_ID).await? == Some(RESTORING) => Ok(Stage::Loading),
         Some(_) => Ok(Stage::Finished),
@@ -61,6 +64,16 @@ async fn is_new(txn: &Txn) -> SqlResult<bool> {
         && !catalog_rows(txn).await?.iter().any(|(key, _)| namespaces.contains(key)))
 }
 
+/// Returns a catalog record as it is restored. Subscriptions are disabled, because the original cluster may still use
+/// their slots.
+fn restored_record(key: &[u8], value: &[u8]) -> SqlResult<Bytes> {
+    let object = (system_table(key) == Some(store::OBJECTS)).then(|| object::decode(value)).transpose()?;
+    Ok(match object.filter(|object| object.subscription().is_some()) {
+        Some(object) => object::encode(&subscription::disabled(&object)),
+        None => Bytes::copy_from_slice(value),
+    })
+}
+
 impl Gateway {
     /// Begins or resumes the restore of a backup. Returns `false` if that restore has already finished. Fails with
     /// 55000 if the cluster is not new.
@@ -73,6 +86,10 @@ impl Gateway {
                 return Err(refused(
                     "the cluster has or had tables, roles or other objects: restore into a new cluster",
                 ));
+            }
+            // The change log would miss the rows that the restore loads.
+            Stage::NotBegun if schedule::read(&txn).await?.is_some() => {
+                return Err(refused("the cluster has a backup schedule: remove it, and set it again after the restore"));
             }
             Stage::NotBegun => {
                 set_counter(&txn, RESTORED, backup.0)?;
@@ -124,7 +141,7 @@ impl Gateway {
             if !ranges.iter().any(|range| range.contains(key)) {
                 return Err(misplaced());
             }
-            txn.put(key.to_vec(), value.to_vec())?;
+            txn.put(key.to_vec(), restored_record(key, value)?)?;
             txn.make_room().await?;
         }
         // A catalog that this build cannot read must not be committed.

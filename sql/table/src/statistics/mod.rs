@@ -10,7 +10,7 @@
 //!
 //! The planner evaluates conditions on the sample, so it can also estimate patterns and correlated columns
 //! (`planner::cost`). Statistics change plans, never results. They are written outside of the session's transaction,
-//! and are not part of the catalog or of a backup.
+//! and are not part of the catalog.
 //!
 //! A gateway (SQL node) analyses a table automatically when its own sessions have changed enough rows, or when the
 //! planner finds no statistics for it. Until then, the row count is extrapolated from the rows that its sessions have

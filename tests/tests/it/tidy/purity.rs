@@ -71,6 +71,8 @@ const PURE: &[&str] = &[
     "sql/session/src/thread/run_queue.rs",
     "server/console/src/",
     "server/src/backup/format.rs",
+    "server/src/backup/timeline.rs",
+    "sql/session/src/backup/live_keys.rs",
     "sql/table/src/statistics/sample.rs",
     "sql/table/src/statistics/distribution.rs",
     "sql/table/src/statistics/multivariate.rs",

@@ -1,0 +1,141 @@
+//! Reads the changes that bring a backup forward in time.
+//!
+//! Most of them come from the change feed. Bulk loads, index builds and table rewrites do not: they write below the
+//! feed's position, into key ranges that a later catalog commit makes visible. So such a range is read at that commit,
+//! and its rows are logged as changes of that commit.
+//!
+//! The changes of a span of time depend only on the cluster's history, not on who reads them or in which steps.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlResult},
+    store::{self, DESCRIPTORS, OBJECTS},
+};
+use kv::{
+    Client, ScanOptions,
+    feed::{Change, FeedOptions},
+};
+use proto::{
+    KeyRange, Timestamp,
+    keyspace::{SQL_KEYSPACE, table_range},
+    wire::LoggedChange,
+};
+
+use super::{
+    PAGE_BYTES, catalog_ranges, data_ranges,
+    live_keys::{LiveTables, TableStorage, large_objects_of, system_table},
+};
+
+/// A reader of all changes that a restore needs, from a timestamp on.
+pub struct ChangeLog {
+    client: Client,
+    position: Timestamp,
+    /// The permanent tables at `position`, by the keys of their descriptors.
+    tables: BTreeMap<Bytes, TableStorage>,
+    live: LiveTables,
+}
+
+/// What the catalog commits of one step have changed.
+#[derive(Default)]
+struct SchemaChanges {
+    /// The new states of tables, by commit timestamp and descriptor key. `None` is a dropped or temporary table.
+    tables: BTreeMap<(Timestamp, Bytes), Option<TableStorage>>,
+    /// The key ranges that have become visible, each with its commit timestamp.
+    new_ranges: Vec<(KeyRange, Timestamp)>,
+}
+
+impl SchemaChanges {
+    fn add(&mut self, Change { key, commit_ts, value, old_value, .. }: Change) -> SqlResult<()> {
+        let storage = |descriptor: &Option<Bytes>| descriptor.as_deref().map_or(Ok(None), TableStorage::decode);
+        if system_table(&key) == Some(DESCRIPTORS) {
+            let (before, after) = (storage(&old_value)?, storage(&value)?);
+            let added = after.iter().flat_map(|table| table.added_since(before.as_ref()));
+            self.new_ranges.extend(added.map(|range| (range, commit_ts)));
+            self.tables.insert((commit_ts, key), after);
+        } else if let (None, Some(object)) = (old_value, value) {
+            self.new_ranges.extend(large_objects_of(&object)?.map(|id| (store::rows_of(id), commit_ts)));
+        }
+        Ok(())
+    }
+}
+
+impl ChangeLog {
+    /// Creates a reader of the changes after `since`. Fails with 72000 if `since` is below the GC safe point.
+    pub async fn open(client: Client, since: Timestamp) -> SqlResult<Self> {
+        let (txn, mut tables) = (client.begin_at(since), BTreeMap::new());
+        let mut scan = txn.scan(ScanOptions { range: table_range(SQL_KEYSPACE, DESCRIPTORS), ..Default::default() });
+        while let Some(page) = scan.next_page().await? {
+            for (key, value) in page.rows {
+                tables.extend(TableStorage::decode(&value)?.map(|table| (Bytes::copy_from_slice(&key), table)));
+            }
+        }
+        let mut log = ChangeLog { client, position: since, tables, live: LiveTables::default() };
+        log.collect_live_tables();
+        Ok(log)
+    }
+
+    fn collect_live_tables(&mut self) {
+        self.live = LiveTables::default();
+        self.tables.values().for_each(|table| self.live.add(table));
+    }
+
+    /// Returns the timestamp up to which all changes were read.
+    pub fn position(&self) -> Timestamp {
+        self.position
+    }
+
+    /// Passes the changes up to now to `sink`, in bounded pages and in any order. After an error the position is
+    /// unchanged, and the next step repeats them. Fails with 72000 if the position is below the GC safe point.
+    pub async fn step<E: From<SqlError>>(
+        &mut self,
+        mut sink: impl AsyncFnMut(Vec<LoggedChange>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let until = self.client.timestamp().await.map_err(SqlError::from)?;
+        let schema = self.schema_changes(until).await?;
+        schema.tables.values().flatten().for_each(|table| self.live.add(table));
+
+        let mut ranges = Vec::from_iter(catalog_ranges().chain(data_ranges()));
+        ranges.sort_by(|a, b| a.start.cmp(&b.start));
+        let mut feed = self.client.changes(FeedOptions { ranges, since: self.position, until, old_values: false });
+        while let Some(page) = feed.next_page().await.map_err(SqlError::from)? {
+            // Rows of an invisible range are either never needed, or are copied when it becomes visible. Deletions are
+            // always kept, because a backup may hold the row.
+            let needed = page.into_iter().filter(|change| change.value.is_none() || self.live.admits(&change.key));
+            let logged = |Change { key, commit_ts, value, .. }| LoggedChange { key, commit_ts: commit_ts.0, value };
+            sink(needed.map(logged).collect()).await?;
+        }
+
+        for (range, commit_ts) in schema.new_ranges {
+            let txn = self.client.begin_at(commit_ts);
+            let mut scan = txn.scan(ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
+            while let Some(page) = scan.next_page().await.map_err(SqlError::from)? {
+                let logged = |(key, value)| LoggedChange { key, commit_ts: commit_ts.0, value: Some(value) };
+                sink(page.rows.into_iter().map(logged).collect()).await?;
+            }
+        }
+
+        if !schema.tables.is_empty() {
+            for ((_, key), table) in schema.tables {
+                match table {
+                    Some(table) => self.tables.insert(Bytes::copy_from_slice(&key), table),
+                    None => self.tables.remove(&key),
+                };
+            }
+            self.collect_live_tables();
+        }
+        self.position = until;
+        Ok(())
+    }
+
+    async fn schema_changes(&self, until: Timestamp) -> SqlResult<SchemaChanges> {
+        let ranges = Vec::from([DESCRIPTORS, OBJECTS].map(|table| table_range(SQL_KEYSPACE, table)));
+        let mut feed = self.client.changes(FeedOptions { ranges, since: self.position, until, old_values: true });
+        let mut schema = SchemaChanges::default();
+        while let Some(page) = feed.next_page().await? {
+            page.into_iter().try_for_each(|change| schema.add(change))?;
+        }
+        Ok(schema)
+    }
+}
