@@ -24,6 +24,7 @@ mod overload;
 mod placement;
 mod placement_rules;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
+mod point_in_time;
 mod public_kv;
 mod recovery;
 mod refusals;

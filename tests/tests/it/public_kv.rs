@@ -30,23 +30,23 @@ const ROWS: usize = 1_500;
 
 type Client = PublicKvClient<Channel>;
 
-async fn connect(node: &Node) -> Result<Client> {
+pub(crate) async fn connect(node: &Node) -> Result<Client> {
     let channel = Channel::from_shared(format!("http://{}", node.address()))?.connect().await?;
     Ok(PublicKvClient::new(channel))
 }
 
-async fn create(client: &mut Client, name: &str, mode: NamespaceMode) {
+pub(crate) async fn create(client: &mut Client, name: &str, mode: NamespaceMode) {
     let namespace = Some(Namespace { name: name.into(), mode: mode as i32 });
     client.create_namespace(CreateNamespaceRequest { namespace }).await.expect("a namespace is made");
 }
 
-async fn write(client: &mut Client, namespace: &str, changes: &[(&str, Option<&str>)]) -> Result<(), tonic::Status> {
+pub(crate) async fn write(client: &mut Client, namespace: &str, changes: &[(&str, Option<&str>)]) -> Result<(), tonic::Status> {
     let change = |(key, value): &(&str, Option<&str>)| KeyChange { key: owned(key), value: value.map(owned) };
     let changes = changes.iter().map(change).collect();
     client.write(WriteRequest { namespace: namespace.into(), changes }).await.map(drop)
 }
 
-async fn read(client: &mut Client, namespace: &str, key: &str) -> Result<Option<String>, tonic::Status> {
+pub(crate) async fn read(client: &mut Client, namespace: &str, key: &str) -> Result<Option<String>, tonic::Status> {
     let request = ReadRequest { namespace: namespace.into(), keys: vec![owned(key)] };
     let pair = client.read(request).await?.into_inner().pairs.pop();
     Ok(pair.map(|p| String::from_utf8_lossy(&p.value).into_owned()))
