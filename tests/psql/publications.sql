@@ -19,6 +19,7 @@ reset client_min_messages;
 \dRp+
 \d item
 select * from pg_publication_tables order by 1, 2, 3;
+select relid::regclass, attrs, pg_get_expr(qual, relid) from pg_get_publication_tables('cheap') order by 1;
 
 -- What cannot be published.
 create view names as select name from item;

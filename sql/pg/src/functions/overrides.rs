@@ -362,7 +362,7 @@ pub(crate) fn register() {
         for row in Vec::from_iter(replaced.filter_map(builtin::proc_by_oid)) {
             // Does the rupg library have its own implementation of this function? If so, the analyser may resolve calls
             // to that one, and FlareDB redirects them afterwards. If not, name lookup must find FlareDB's version.
-            let is_known = (rupg_func::kernel(row.oid).is_some() && row.oid != record_functions::PUBLICATION_TABLES)
+            let is_known = rupg_func::kernel(row.oid).is_some()
                 || matches!(
                     replacement(row.oid),
                     Some(Implementation::Sized(_) | Implementation::Regex | Implementation::Regression)
@@ -377,8 +377,12 @@ pub(crate) fn register() {
                         | Implementation::Regex
                 )
             ) || regex_locale::takes_pattern(row.oid);
-            let (name, namespace) =
-                if is_known && (!differs || row.retset) { ("", row.namespace) } else { (row.name, NAMESPACE) };
+            let (name, namespace) = match row.oid {
+                // The rupg library's form is variadic. In the same schema, a form without VARIADIC takes precedence.
+                record_functions::PUBLICATION_TABLES => (row.name, row.namespace),
+                _ if is_known && (!differs || row.retset) => ("", row.namespace),
+                _ => (row.name, NAMESPACE),
+            };
             builtin::add_system_proc(ProcRow {
                 oid: row.oid + OWN_FUNCTIONS,
                 lang: HANDED_OUT,

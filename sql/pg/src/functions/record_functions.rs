@@ -1,11 +1,11 @@
 //! The built-in functions that return records about the catalog or the running DDL command, such as
 //! `pg_identify_object`. The session computes their rows ([`Host::rows`]).
 
-use rupg_common::{Error, Result};
+use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Record, Value, oid};
 
-use crate::{Host, parse::parsed::not_yet};
+use crate::Host;
 
 /// The `pg_proc.oid` of `pg_get_publication_tables`.
 pub(crate) const PUBLICATION_TABLES: u32 = 6119;
@@ -31,9 +31,10 @@ pub(crate) fn signature(row: &ProcRow) -> ProcRow {
 
 /// Runs one of the functions in [`OIDS`], and returns its records.
 pub(crate) fn call(function: u32, arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
-    // The analyser finds the form of PostgreSQL 16, which has other arguments and columns.
+    // A call with VARIADIC or with several names resolves to the form of PostgreSQL 16.
     if matches!((function, arguments), (PUBLICATION_TABLES, [Value::Array(_)])) {
-        return Err(not_yet("the function pg_get_publication_tables"));
+        let message = "function pg_get_publication_tables(text[]) does not exist";
+        return Err(Error::new(SqlState::UNDEFINED_FUNCTION, message));
     }
     let row = builtin::proc_by_oid(function).map(signature);
     let row = row.ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
