@@ -263,6 +263,11 @@ class Postgres:
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, cwd="/")
         self.pids.add(int((folder / "postmaster.pid").read_text().split()[0]))
 
+    def crash(self):
+        """Stops the primary without a checkpoint, and starts it again."""
+        self.do("pg_ctl", "-D", self.folder / "primary", "-m", "immediate", "stop")
+        self.start(self.folder / "primary", self.ports[0])
+
     def sql(self, statement):
         return self.do("psql", "-h", "127.0.0.1", "-p", self.ports[0], "-U", "postgres", "-Atqc", statement).strip()
 
