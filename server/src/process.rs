@@ -222,6 +222,7 @@ impl Server {
         }
         let settings = &self.settings;
         gateway.set_client_access(session::ClientAccess {
+            cluster: self.node.cluster().unwrap_or_default(),
             port: settings.sql_listen.port(),
             has_tls: settings.security.sql_tls.is_some(),
             max_connections: settings.max_connections,

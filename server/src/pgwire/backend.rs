@@ -144,6 +144,10 @@ impl Backend<'_> {
     pub fn copy_data(&mut self, data: &[u8]) {
         self.in_place(MESSAGE_TYPE_BYTE_COPY_DATA, |b| b.put_slice(data));
     }
+    /// Appends CopyData whose content `body` writes.
+    pub fn copy_data_with(&mut self, body: impl FnOnce(&mut BytesMut)) {
+        self.in_place(MESSAGE_TYPE_BYTE_COPY_DATA, body);
+    }
 
     fn in_place(&mut self, kind: u8, body: impl FnOnce(&mut BytesMut)) {
         self.0.put_u8(kind);

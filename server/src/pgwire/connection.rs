@@ -7,6 +7,8 @@
 //!            └────────────── Sync ──────────────────────────────────▶ ReadyForQuery ┘
 //! ```
 
+mod replication;
+
 use std::{
     any::Any,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -134,7 +136,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         if self.skipping && !matches!(kind, b'S' | b'X') {
             return Ok(());
         }
-        let done = match self.decode(frame) {
+        let done = match self.check_kind(kind).and_then(|()| self.decode(frame)) {
             Ok(message) => {
                 let done = AssertUnwindSafe(pin!(self.dispatch(message))).catch_unwind().await;
                 done.unwrap_or_else(|panic| Err(recover(&mut self.session, &*panic).into()))
@@ -154,6 +156,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             self.ready();
         }
         Ok(self.wire.relieve().await?)
+    }
+
+    /// Fails with 08P01 if this is a replication connection, and takes no messages of this type.
+    fn check_kind(&self, kind: u8) -> Result<(), MessageError> {
+        if self.session.backend().is_walsender() { Ok(replication::check_message(kind)?) } else { Ok(()) }
     }
 
     fn decode(&self, frame: Frame) -> Result<PgWireFrontendMessage, MessageError> {
@@ -219,6 +226,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     async fn dispatch(&mut self, message: PgWireFrontendMessage) -> Result<(), MessageError> {
         match message {
             PgWireFrontendMessage::Query(query) => {
+                if self.session.backend().is_walsender() && Box::pin(self.replication_command(&query.query)).await? {
+                    return Ok(());
+                }
                 let (began, span) = (Instant::now(), telemetry::statement_span(&self.session));
                 let done = self.simple(&query.query).instrument(span.clone()).await;
                 return self.observe(None, (began, span), done);
@@ -281,6 +291,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     }
 
     async fn call(&mut self, frame: Frame) -> Result<(), MessageError> {
+        self.check_kind(frame.kind())?;
         let super::guard::FunctionCall { function, formats: codes, arguments, result_format } =
             frame.function_call()?;
         let (formats, result_format) = (formats(&codes)?, Format::from_code(result_format)?);

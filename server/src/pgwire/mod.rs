@@ -12,6 +12,8 @@
 //! The crate `pgwire` encodes and decodes messages. Its decoders accept much input that PostgreSQL refuses, so
 //! [`guard`] validates each message first.
 //!
+//! A replication connection also takes replication commands, and reads and writes at once while it streams changes.
+//!
 //! Executing statements, encoding values (`session::types`) and managing roles are left to the SQL crates.
 
 pub mod backend;

@@ -146,9 +146,7 @@ pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
     address: SocketAddr,
 ) -> Result<Session, SqlError> {
     let (user, parameter) = (user(&hello)?, |name: &str| hello.parameters.get(name).map(String::as_str));
-    if parameter("replication").is_some_and(|r| !matches!(r, "false" | "off" | "no" | "0")) {
-        return Err(SqlError::unsupported("a replication connection"));
-    }
+    let is_replication = parameter("replication").map_or(Ok(false), session::Startup::asks_for_replication)?;
     let database = database(&hello)?;
     let settings = hello.parameters.iter().filter(|(name, _)| is_setting(name));
     let startup = session::Startup {
@@ -156,6 +154,7 @@ pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
         database: database.to_owned(),
         parameters: settings.map(|(name, value)| (name.clone(), value.clone())).collect(),
         client_address: address.to_string(),
+        is_replication,
     };
     let mut session = gateway.connect(startup)?;
     let secret = secret(hello.protocol_number_minor);

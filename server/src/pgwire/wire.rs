@@ -4,7 +4,7 @@
 //! arrived, sending is postponed, so that a pipelining client gets few packets. The buffer is also sent whenever it
 //! reaches [`OUTPUT_BYTES_HIGH`], which bounds the memory of a long result.
 
-use std::{io, sync::Arc};
+use std::{future::poll_fn, io, pin::pin, sync::Arc, task::Poll};
 
 use bytes::{Buf, BytesMut};
 use pgwire::messages::PgWireFrontendMessage;
@@ -61,6 +61,17 @@ pub enum WireError {
     /// A large message cannot be read, because the memory for such messages ([`MessageBudget`]) is used up.
     #[error("out of memory: too many long messages at once, this one has {0} bytes")]
     Crowded(usize),
+}
+
+/// What [`MessageStream::exchange`] has waited for.
+#[derive(Debug, PartialEq)]
+pub enum DuplexEvent {
+    /// The client has sent this message.
+    Message(Frame),
+    /// The output was full, and has room again.
+    Room,
+    /// The client has closed the connection.
+    Closed,
 }
 
 /// A SQL client's socket with its read and write buffers, which sends and receives whole protocol messages.
@@ -132,6 +143,34 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
                 return Ok(None);
             }
         }
+    }
+
+    /// Sends the output and reads at the same time, so that neither direction can block the other. Cancel-safe.
+    pub async fn exchange(&mut self) -> Result<DuplexEvent, WireError> {
+        let was_full = !self.has_room();
+        poll_fn(|context| -> Poll<Result<DuplexEvent, WireError>> {
+            // Ignore a failed write. Reading fails too, but only after the last messages that the client has sent.
+            drop(pin!(self.flush()).poll(context));
+            loop {
+                if let Some(frame) = self.buffered()? {
+                    return Poll::Ready(Ok(DuplexEvent::Message(frame)));
+                }
+                self.admit_long_message()?;
+                let filled = pin!(self.fill()).poll(context)?;
+                match filled {
+                    Poll::Ready(true) => {}
+                    Poll::Ready(false) => return Poll::Ready(Ok(DuplexEvent::Closed)),
+                    Poll::Pending if was_full && self.has_room() => return Poll::Ready(Ok(DuplexEvent::Room)),
+                    Poll::Pending => return Poll::Pending,
+                }
+            }
+        })
+        .await
+    }
+
+    /// Returns whether the unsent output is below `OUTPUT_BYTES_HIGH`.
+    pub fn has_room(&self) -> bool {
+        self.output.len() < OUTPUT_BYTES_HIGH
     }
 
     /// Returns the type byte of the next message without consuming it; `None` if the client has disconnected.
@@ -279,6 +318,22 @@ mod tests {
         let mut got = Vec::new();
         tokio::join!(client.read_to_end(&mut got), wire.close()).0.unwrap();
         assert_eq!(got, b"1\0\0\0\x04");
+    }
+
+    #[tokio::test]
+    async fn an_exchange_reads_while_the_output_is_stuck() {
+        let (mut client, server) = duplex(64);
+        let mut wire = MessageStream::new(server, MessageBudget::new(0));
+        wire.say().copy_data(&vec![0; 2 * OUTPUT_BYTES_HIGH]);
+        client.write_all(b"c\0\0\0\x04").await.unwrap();
+        assert_eq!(wire.exchange().await.unwrap(), DuplexEvent::Message(frame(b"c\0\0\0\x04")));
+        let mut read = vec![0; OUTPUT_BYTES_HIGH];
+        let (event, _) = tokio::join!(wire.exchange(), client.read_exact(&mut read));
+        assert_eq!(event.unwrap(), DuplexEvent::Room);
+        client.write_all(b"X\0\0\0\x04").await.unwrap();
+        drop(client);
+        assert_eq!(wire.exchange().await.unwrap(), DuplexEvent::Message(frame(b"X\0\0\0\x04")));
+        assert_eq!(wire.exchange().await.unwrap(), DuplexEvent::Closed);
     }
 
     #[tokio::test]

@@ -66,6 +66,7 @@ impl Port {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
         gateway.set_client_access(session::ClientAccess {
+            cluster: proto::ClusterId(7),
             port: address.port(),
             has_tls: config.tls.is_some(),
             max_connections: config.max_connections,
@@ -91,8 +92,13 @@ impl Port {
 
     /// Returns a client that has logged in as `postgres`.
     pub async fn session(&self) -> Client {
+        self.session_with(&[("user", "postgres")]).await
+    }
+
+    /// Returns a client that has logged in with these startup parameters.
+    pub async fn session_with(&self, parameters: &[(&str, &str)]) -> Client {
         let mut client = self.socket().await;
-        client.startup(&[("user", "postgres")]).await;
+        client.startup(parameters).await;
         let greeting = client.until_ready().await;
         assert_eq!(greeting[0].kind, 'R', "{greeting:?}");
         let key = greeting.iter().find(|m| m.kind == 'K').expect("a key for cancelling");

@@ -7,6 +7,7 @@ mod extended;
 mod login;
 mod many_sessions;
 mod panics;
+mod replication;
 mod sessions;
 mod simple;
 mod tls;

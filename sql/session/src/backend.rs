@@ -83,7 +83,7 @@ pub struct Backend {
     pub(crate) advisory: Arc<SessionAdvisoryLocks>,
     /// Cancels the session's statement or terminates the session.
     pub(crate) cancel: CancelToken,
-    client_address: String,
+    client: ClientConnection,
     pub(crate) started_us: u64,
     /// The settings that FlareDB accepts but ignores, and about which the client has already had a notice.
     pub(crate) noted_settings: Mutex<BTreeSet<String>>,
@@ -94,6 +94,23 @@ pub struct Backend {
     secret: OnceLock<Bytes>,
     notices: Mutex<Vec<SqlError>>,
     activity: Mutex<Activity>,
+}
+
+/// How a session's client has connected.
+#[derive(Debug)]
+struct ClientConnection {
+    /// ADDRESS:PORT; empty if unknown.
+    address: String,
+    is_replication: bool,
+}
+
+/// A read-only transaction that keeps an exported snapshot from garbage collection.
+struct ExportedSnapshot(kv::Txn);
+
+impl std::fmt::Debug for ExportedSnapshot {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "ExportedSnapshot({})", self.0.start_ts())
+    }
 }
 
 /// Notifications that have not been sent to the client yet.
@@ -113,6 +130,8 @@ struct Activity {
     query_started_us: u64,
     state_changed_us: u64,
     application_name: String,
+    /// The snapshot of a slot that the session's last command has created.
+    exported_snapshot: Option<ExportedSnapshot>,
     transaction: Option<TransactionActivity>,
     progress: Option<Progress>,
     /// How long a lock wait must last to be logged (`deadlock_timeout`); `None` if `log_lock_waits` is off.
@@ -186,7 +205,7 @@ impl Backends {
             sequences,
             advisory: advisory(pid),
             cancel: CancelToken::default(),
-            client_address: startup.client_address.clone(),
+            client: ClientConnection { address: startup.client_address.clone(), is_replication: startup.is_replication },
             started_us: now_us,
             noted_settings: Mutex::default(),
             pending: Mutex::default(),
@@ -269,6 +288,16 @@ impl Backend {
     /// Returns the session's advisory locks.
     pub fn advisory(&self) -> &Arc<SessionAdvisoryLocks> {
         &self.advisory
+    }
+
+    /// Returns whether the session is a replication connection.
+    pub fn is_walsender(&self) -> bool {
+        self.client.is_replication
+    }
+
+    /// Lets other sessions import the snapshot of the read-only transaction `snapshot`, instead of an earlier one.
+    pub(crate) fn set_exported_snapshot(&self, snapshot: Option<kv::Txn>) {
+        self.activity.lock().exported_snapshot = snapshot.map(ExportedSnapshot);
     }
 
     /// Sets the secret that a CancelRequest must present. Only the first call has an effect.
@@ -486,7 +515,9 @@ impl Backend {
             database_id: self.database.id,
             user: self.user.clone(),
             application_name: activity.application_name.clone(),
-            client_address: self.client_address.clone(),
+            client_address: self.client.address.clone(),
+            is_walsender: self.client.is_replication,
+            exported_snapshot: activity.exported_snapshot.as_ref().map_or(0, |snapshot| snapshot.0.start_ts().0),
             started_us: self.started_us,
             state: activity.state as i32,
             query: Bytes::copy_from_slice(&activity.query),

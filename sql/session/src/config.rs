@@ -35,11 +35,15 @@ pub struct Startup {
     pub parameters: Vec<(String, String)>,
     /// The client's ADDRESS:PORT, for `pg_stat_activity`; empty if unknown.
     pub client_address: String,
+    /// Whether the client asks for a logical replication connection (`replication=database`).
+    pub is_replication: bool,
 }
 
 /// How clients reach a node. Sessions show it in settings such as `port`.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientAccess {
+    /// The cluster's id, which replication clients see as the system identifier.
+    pub cluster: proto::ClusterId,
     /// The TCP port of the SQL listener.
     pub port: u16,
     /// Whether the listener offers TLS.

@@ -55,6 +55,7 @@ pub use gateway::Gateway;
 pub use login::{LoginRequest, Md5Hash, RequiredCredential, Verifier};
 pub use pg::Encoding;
 pub use session::FunctionCall;
+pub use session::replication::{CommandOutput, CommandResponse, StreamMessage, WalSender};
 pub use session::{
     CopyFormat, LocalSession, RowBatch, RowShape, Session, StatementDescription, Step, TransactionStatus,
 };

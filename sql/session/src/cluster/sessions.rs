@@ -116,7 +116,7 @@ pub(super) fn activity(
             ("wait_event", wait_event.map_or(Datum::Null, |(_, event)| text(event))),
             ("state", state(session)),
             ("query", query(session)),
-            ("backend_type", text("client backend")),
+            ("backend_type", text(if session.is_walsender { "walsender" } else { "client backend" })),
         ];
         let hidden = [("query", text("<insufficient privilege>"))];
         rows.push(&[&public[..], if sees(catalog, session) { &private } else { &hidden }].concat());

@@ -42,12 +42,16 @@ impl Gateway {
 
     /// Creates a session for a client that has authenticated as [`Gateway::proof`] requires.
     ///
-    /// Fails with 28000 if the role may not log in, 3D000 for an unknown database, and 42501 without CONNECT. Fails
-    /// with 53300 if a connection limit is reached on this node, and 57P03 if the gateway has not started.
+    /// Fails with 28000 if the role may not log in, 3D000 for an unknown database, and 42501 without CONNECT or, for
+    /// a replication connection, REPLICATION. Fails with 53300 if a connection limit is reached on this node, and 57P03
+    /// if the gateway has not started.
     pub fn connect(self: &Arc<Self>, startup: Startup) -> SqlResult<Session> {
         let catalog = self.leased_catalog()?;
         let current = catalog.current();
         let role = login::admit(current.roles(), &startup.user)?;
+        if startup.is_replication && !role.superuser && !role.replication {
+            return Err(denied("must be superuser or replication role to start walsender".to_owned()).fatal());
+        }
         let name = &startup.database;
         let Some(database) = current.databases().find(|known| known.name == *name) else {
             let message = format!("database \"{name}\" does not exist");
@@ -63,16 +67,14 @@ impl Gateway {
         }
         let id = database.id;
         let session = Session::new(Arc::clone(self), Arc::clone(catalog), (&startup, role.oid, database))?;
+        // As in PostgreSQL, the limits of roles and databases leave replication connections out.
+        let of_role = self.backends().count(|backend| backend.role == role.oid && !backend.is_walsender());
+        let of_database = self.backends().count(|backend| backend.database.id == id && !backend.is_walsender());
         for (kind, name, limit, sessions) in [
-            ("role", &role.name, role.connection_limit, self.backends().count(|backend| backend.role == role.oid)),
-            (
-                "database",
-                name,
-                current.roles().database_limit(id),
-                self.backends().count(|backend| backend.database.id == id),
-            ),
+            ("role", &role.name, role.connection_limit, of_role),
+            ("database", name, current.roles().database_limit(id), of_database),
         ] {
-            if !role.superuser && usize::try_from(limit).is_ok_and(|limit| sessions > limit) {
+            if !role.superuser && !startup.is_replication && usize::try_from(limit).is_ok_and(|limit| sessions > limit) {
                 return Err(SqlError::new(
                     SqlState::TOO_MANY_CONNECTIONS,
                     format!("too many connections for {kind} \"{name}\""),

@@ -15,7 +15,7 @@ const SWITCHES: &str = "\
     enable_parallel_append=on enable_parallel_hash=on enable_partition_pruning=on enable_partitionwise_aggregate=off \
     enable_partitionwise_join=off enable_seqscan=on enable_sort=on enable_tidscan=on exit_on_error=off jit_dump_bitcode=off \
     jit_expressions=on jit_tuple_deforming=on log_executor_stats=off log_parser_stats=off \
-    log_planner_stats=off log_replication_commands=off log_statement_stats=off parallel_leader_participation=on trace_notify=off \
+    log_planner_stats=off log_statement_stats=off parallel_leader_participation=on trace_notify=off \
     trace_sort=off track_activities=on track_io_timing=off track_wal_io_timing=off update_process_title=on \
     wal_init_zero=on wal_recycle=on";
 
@@ -34,7 +34,7 @@ const AMOUNTS: &str = "\
     vacuum_cost_delay=0 vacuum_cost_limit=200 vacuum_cost_page_dirty=20 vacuum_cost_page_hit=1 vacuum_cost_page_miss=2 \
     vacuum_failsafe_age=1600000000 vacuum_freeze_min_age=50000000 vacuum_freeze_table_age=150000000 \
     vacuum_multixact_failsafe_age=1600000000 vacuum_multixact_freeze_min_age=5000000 vacuum_multixact_freeze_table_age=150000000 \
-    wal_sender_timeout=1min wal_skip_threshold=2MB work_mem=4MB";
+    wal_skip_threshold=2MB work_mem=4MB";
 
 /// Enum settings, as `name=default:allowed,values`.
 const WORDS: &str = "\
@@ -58,6 +58,7 @@ const SERVER: &str = "\
     autovacuum_vacuum_cost_limit=-1 autovacuum_vacuum_insert_scale_factor=0.2 \
     autovacuum_vacuum_insert_threshold=1000 autovacuum_vacuum_scale_factor=0.2 autovacuum_vacuum_threshold=50 \
     autovacuum_work_mem=-1 checkpoint_completion_target=0.9 checkpoint_timeout=5min cluster_name= data_checksums=on \
+    data_directory_mode=0700 \
     debug_assertions=off fsync=on full_page_writes=on hot_standby=off hot_standby_feedback=off huge_pages=off \
     log_checkpoints=off log_destination=stderr log_timezone=UTC logging_collector=off max_function_args=100 \
     max_locks_per_transaction=64 max_logical_replication_workers=0 max_pred_locks_per_transaction=64 \

@@ -9,14 +9,16 @@ use std::time::Duration;
 pub(super) const TRACE_SAMPLE_RATE: &str = "flaredb.trace_sample_rate";
 
 /// The names of the logging and tracing settings.
-pub(super) const NAMES: [&str; 9] = [
+pub(super) const NAMES: &[&str] = &[
     "deadlock_timeout",
+    "wal_sender_timeout",
     "log_connections",
     "log_disconnections",
     "log_duration",
     "log_lock_waits",
     "log_min_duration_statement",
     "log_parameter_max_length",
+    "log_replication_commands",
     "log_statement",
     TRACE_SAMPLE_RATE,
 ];

@@ -114,6 +114,7 @@ const ROWS: &[Row] = &[
     row("lock_timeout", "0", Kind::Duration, false),
     row("idle_in_transaction_session_timeout", "0", Kind::Duration, false),
     row("idle_session_timeout", "0", Kind::Duration, false),
+    row("wal_sender_timeout", "1min", Kind::Duration, false),
     row("client_min_messages", "notice", Kind::OneOf(MESSAGES), false),
     row("default_transaction_isolation", "read committed", Kind::OneOf(LEVELS), false),
     row("transaction_isolation", "read committed", Kind::OneOf(LEVELS), false),
@@ -175,6 +176,7 @@ const ROWS: &[Row] = &[
     row("log_lock_waits", "off", BOOL, false),
     row("log_min_duration_statement", "-1", Kind::DurationOrOff, false),
     row("log_parameter_max_length", "-1", Kind::BytesOrUnlimited, false),
+    row("log_replication_commands", "off", BOOL, false),
     row("log_statement", "none", Kind::OneOf(&["none", "ddl", "mod", "all"]), false),
     row(TRACE_SAMPLE_RATE, "0", Kind::Fraction, false),
 ];

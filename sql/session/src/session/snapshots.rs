@@ -9,6 +9,10 @@ use proto::Timestamp;
 use super::{Session, portal::RunningStatement};
 use table::write::Isolation;
 
+fn identifier(pid: u32, ts: Timestamp) -> String {
+    format!("{pid:08X}-{:016X}-1", ts.0)
+}
+
 fn parse(identifier: &str) -> Option<(u32, Timestamp)> {
     let (pid, ts) = identifier.strip_suffix("-1")?.split_once('-')?;
     Some((u32::from_str_radix(pid, 16).ok()?, Timestamp(u64::from_str_radix(ts, 16).ok()?)))
@@ -28,7 +32,14 @@ impl Session {
         if self.open(false)?.near || txn.first_snapshot() < txn.start_ts() {
             return Err(SqlError::unsupported("an export of an imported or past snapshot"));
         }
-        Ok(format!("{:08X}-{:016X}-1", self.backend.pid, txn.read_ts().await?.0))
+        Ok(identifier(self.backend.pid, txn.read_ts().await?))
+    }
+
+    /// Exports the snapshot at `ts` outside of a transaction, until the next command of this replication connection.
+    /// Returns its identifier. The caller must keep garbage collection below `ts` during the call.
+    pub(super) fn export_past_snapshot(&self, ts: Timestamp) -> String {
+        self.backend.set_exported_snapshot(Some(self.gateway.client().begin_at(ts)));
+        identifier(self.backend.pid, ts)
     }
 
     /// Runs SET TRANSACTION SNAPSHOT. Fails with 22023 unless the exporting transaction is still open, and with 0A000
@@ -55,7 +66,10 @@ impl Session {
         // snapshot is protected from garbage collection without a gap.
         let txn = client.begin_with_snapshot(ts).await?;
         let mut sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
-        let exporter = sessions.find(|session| session.pid == pid && (1..=ts.0).contains(&session.transaction));
+        let exporter = sessions.find(|session| {
+            let is_of_slot = session.exported_snapshot != 0 && session.exported_snapshot == ts.0;
+            session.pid == pid && (is_of_slot || (1..=ts.0).contains(&session.transaction))
+        });
         if exporter.filter(|_| ts < txn.start_ts()).ok_or_else(invalid)?.database_id != self.backend.database.id {
             return Err(SqlError::new(
                 SqlState::FEATURE_NOT_SUPPORTED,

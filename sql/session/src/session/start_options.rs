@@ -3,6 +3,26 @@
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 
+use super::ignored_settings::switch;
+use crate::config::Startup;
+
+impl Startup {
+    /// Parses the startup parameter `replication`, and returns whether it asks for logical replication. Fails with 0A000
+    /// if it asks for physical replication, and with 22023 for an invalid value.
+    pub fn asks_for_replication(value: &str) -> SqlResult<bool> {
+        match switch(value) {
+            None if value == "database" => Ok(true),
+            Some(false) => Ok(false),
+            Some(true) => Err(SqlError::unsupported("a connection for physical replication")
+                .with_hint("For logical replication, name a database and connect with replication=database.")),
+            None => {
+                let message = format!("invalid value for parameter \"replication\": \"{value}\"");
+                Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
+            }
+        }
+    }
+}
+
 /// The settings of a startup packet in the order in which they apply: those of `options` first.
 pub(super) fn all(parameters: &[(String, String)]) -> SqlResult<Vec<(String, String)>> {
     let (options, named): (Vec<_>, Vec<_>) = parameters.iter().cloned().partition(|(name, _)| name == "options");

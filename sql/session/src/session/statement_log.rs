@@ -49,6 +49,13 @@ impl Session {
         }
     }
 
+    /// Logs a replication command for `log_replication_commands`.
+    pub(super) fn log_replication_command(&self, command: &str) {
+        if self.settings.is_on("log_replication_commands") {
+            sql_log!(self, command, "received replication command");
+        }
+    }
+
     /// The fraction of this session's statements that should be traced, 0 to 1.
     pub fn trace_sample_rate(&self) -> f64 {
         self.settings.typed.log.trace_sample_rate

@@ -135,6 +135,12 @@ pub(crate) async fn enter() -> SqlResult<()> {
     Ok(())
 }
 
+/// Moves the calling future from the session's dedicated thread back to its async task, if it is not there already.
+pub(crate) async fn leave() {
+    waiter::release_thread();
+    yield_now().await;
+}
+
 fn move_to_thread() -> impl Future<Output = SqlResult<()>> {
     poll_fn(|context| match OFFER.get() {
         _ if waiter::retain_thread() => Poll::Ready(Ok(())),
@@ -202,6 +208,17 @@ mod tests {
                 note_ready_for_query();
                 yield_now().await;
             }
+            assert_eq!(current().id(), task);
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_session_can_leave_its_thread_at_once() {
+        let task = current().id();
+        drive(async move {
+            enter().await.unwrap();
+            leave().await;
             assert_eq!(current().id(), task);
         })
         .await;

@@ -206,6 +206,11 @@ pub(super) fn retain_thread() -> bool {
     is_dedicated()
 }
 
+/// Lets the session return to its async task when it next waits.
+pub(super) fn release_thread() {
+    UNUSED_ROUNDS.set(MAX_UNUSED_ROUNDS_WITH_FUNCTIONS);
+}
+
 /// Records a ReadyForQuery: no statement runs, so the session may leave its thread.
 pub(crate) fn note_ready_for_query() {
     reset_usage();

@@ -68,6 +68,8 @@ const PURE: &[&str] = &[
     "sql/planner/src/",
     "sql/plpgsql/src/",
     "sql/session/src/login/",
+    "sql/session/src/session/replication/command/grammar.rs",
+    "sql/session/src/session/replication/sender/protocol.rs",
     "sql/session/src/thread/run_queue.rs",
     "server/console/src/",
     "server/src/backup/format.rs",
