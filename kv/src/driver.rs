@@ -10,7 +10,7 @@ use proto::{
     KeyRange, StoreId, Timestamp,
     wire::{
         CatalogLeaseResponse, GatewayRequest, GatewayResponse, KvRequest, KvResponse, OperatorStatus, PlacementRules,
-        RegionStatus, SafePointGrant, StoreStatus,
+        RegionStatus, SafePointGrant, ServiceSafePointsRequest, ServiceSafePointsResponse, StoreStatus,
     },
 };
 use raftstore::{MonotonicClock, Target};
@@ -127,6 +127,11 @@ pub trait Pd: Send + Sync + 'static {
     ) -> Result<CatalogLeaseResponse, PdError>;
     /// Returns the GC safe point for this node's store.
     async fn safe_point(&self) -> Result<SafePointGrant, PdError>;
+    /// Changes or lists the service safe points, which hold garbage collection back.
+    async fn service_safe_points(
+        &self,
+        request: ServiceSafePointsRequest,
+    ) -> Result<ServiceSafePointsResponse, PdError>;
     /// Returns whether a gateway (a SQL node) may still hold a lease on the catalog. Once this returns `false`, the
     /// gateway itself also considers its lease expired.
     async fn gateway_alive(&self, gateway: u64) -> Result<bool, PdError>;

@@ -12,6 +12,7 @@
 //! kind 6  id 0         the GC safe point: u64 BE, a timestamp; older snapshots are refused
 //! kind 7  id 0         the placement rules: wire::PlacementRules
 //! kind 8  id 0         the cluster version: wire::ClusterVersion; without it, that of the founding record
+//! kind 9  id 0         the service safe points: wire::ServiceSafePoints
 //! ```
 //!
 //! All keys have one length, so none is a prefix of another.
@@ -29,6 +30,7 @@ const KIND_SETTINGS: u32 = 5;
 const KIND_SAFE_POINT: u32 = 6;
 const KIND_PLACEMENT_RULES: u32 = 7;
 const KIND_CLUSTER_VERSION: u32 = 8;
+const KIND_SERVICE_SAFE_POINTS: u32 = 9;
 
 fn key(kind: u32, id: u64) -> Bytes {
     let mut key = BytesMut::with_capacity(LEN);
@@ -69,6 +71,10 @@ pub fn placement_rules() -> Bytes {
 /// The key of the cluster version.
 pub fn cluster_version() -> Bytes {
     key(KIND_CLUSTER_VERSION, 0)
+}
+/// The key of the service safe points.
+pub fn service_safe_points() -> Bytes {
+    key(KIND_SERVICE_SAFE_POINTS, 0)
 }
 /// The range of all of PD's keys.
 pub fn all() -> KeyRange {

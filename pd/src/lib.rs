@@ -62,6 +62,7 @@ pub mod safe_point;
 pub mod scheduler;
 pub mod scheduling_view;
 pub mod service;
+pub mod service_safe_points;
 pub mod tso;
 pub mod unsafe_recovery;
 pub mod upgrade;

@@ -3,6 +3,7 @@
 //! No read may need a deleted version. Each safe point therefore passes three cluster-wide phases in order:
 //!
 //! 1. PD chooses and persists it. It is now minus the retention time, or the oldest snapshot in use if that is older.
+//!    It never passes a [service safe point](crate::service_safe_points).
 //! 2. Every store starts to refuse reads and prewrites below it. No new locks can then appear below it, so the
 //!    remaining ones are found and resolved.
 //! 3. The stores delete the versions that no snapshot at or above it can see.
@@ -17,9 +18,9 @@
 
 use std::collections::BTreeMap;
 
-use proto::{StoreId, Timestamp};
+use proto::{StoreId, Timestamp, wire::ServiceSafePoints};
 
-use crate::GcRules;
+use crate::{GcRules, service_safe_points};
 
 /// A node's GC report to PD.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,6 +63,8 @@ pub struct SafePoint {
     heard: BTreeMap<StoreId, LastReport>,
     /// When each store last received a `SafePointGrant`.
     granted_ms: BTreeMap<StoreId, u64>,
+    /// The persisted service safe points.
+    pub services: ServiceSafePoints,
 }
 
 impl SafePoint {
@@ -69,7 +72,15 @@ impl SafePoint {
     pub fn restore(rules: GcRules, durable: Timestamp, now_ms: u64) -> Self {
         let grant = SafePointGrant { refuse_below: durable, collect_below: Timestamp::ZERO };
         let (heard, granted_ms) = (BTreeMap::new(), BTreeMap::new());
-        SafePoint { rules, grant, since_ms: now_ms, chosen_ms: None, heard, granted_ms }
+        SafePoint {
+            rules,
+            grant,
+            since_ms: now_ms,
+            chosen_ms: None,
+            heard,
+            granted_ms,
+            services: ServiceSafePoints::default(),
+        }
     }
 
     /// Returns the current GC safe points. Unlike `grant`, it does not record that a store relies on them.
@@ -111,6 +122,7 @@ impl SafePoint {
         }
         // No transaction may hold the safe point back for longer than `hold_max_ms`.
         let next = next.max(before(at, self.rules.hold_max_ms));
+        let next = next.min(service_safe_points::oldest(&self.services, at).unwrap_or(next));
         (next > self.grant.refuse_below).then_some(next)
     }
 
@@ -224,5 +236,15 @@ mod tests {
         let mut pd = SafePoint::restore(RULES, Timestamp::ZERO, 0);
         pd.report(A, 200_000, of(200_000), report(1_000_000, 0));
         assert_eq!(pd.next(200_000, of(200_000), &[A]), Some(ts(1_100_000)));
+    }
+
+    #[test]
+    fn a_service_safe_point_holds_it_back_until_it_expires() {
+        let mut pd = SafePoint::restore(RULES, Timestamp::ZERO, 0);
+        let point = proto::wire::ServiceSafePoint { service: "a".into(), ts: of(5).0, expires_ms: 1_200_001 };
+        pd.services.points.push(point);
+        pd.report(A, 200_000, of(200_000), report(0, 0));
+        assert_eq!(pd.next(200_000, of(200_000), &[A]), Some(of(5)));
+        assert_eq!(pd.next(200_001, of(200_001), &[A]), Some(of(199_001)));
     }
 }

@@ -28,7 +28,7 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::{
-    ClusterId, KeyRange, PD_REGION, Peer, Region, StoreId, Term, Timestamp,
+    ClusterId, KeyRange, PD_REGION, Peer, Region, StoreId, Term,
     wire::{
         self, AllocIdsResponse, ClusterStatusResponse, GetRegionResponse, GetStoresResponse, PdRequest, PdResponse,
         RegionError, ScanRegionsResponse, StoreStatus, pd_request::Body, pd_response,
@@ -166,7 +166,6 @@ impl Service {
         let callers = number(&durable, keys::next_id(Sequence::Callers))?;
         let cluster_ids = number(&durable, keys::next_id(Sequence::Cluster))?;
         let published = number(&durable, keys::catalog_version())?.unwrap_or(0);
-        let safe_point = Timestamp(number(&durable, keys::safe_point())?.unwrap_or(0));
         let stores = stores::load_or_found(&*meta, &durable, &settings.founders).await?;
         let ids = NextIds::restore(callers, cluster_ids, largest_founded_id(&settings));
         let mut rules = settings.rules.clone();
@@ -181,7 +180,7 @@ impl Service {
             durable_catalog: published,
             gateways: Gateways::new(now.monotonic_ms),
             operators: Operators::new(settings.term),
-            safe_point: SafePoint::restore(rules.gc, safe_point, now.monotonic_ms),
+            safe_point: safe_point::load(&durable, rules.gc, now)?,
             rules,
             version: version::load(&durable, settings.founded_version)?,
             planned_ms: None,
@@ -302,6 +301,7 @@ impl Service {
             Body::Schedulers(r) => Out::Schedulers(self.schedulers(r).await?),
             Body::FindRegion(r) => Out::FindRegion(self.find_region(now, r)?),
             Body::SafePoint(r) => Out::SafePoint(self.safe_point_reported(now, StoreId(r.store_id), None)),
+            Body::ServiceSafePoints(r) => Out::ServiceSafePoints(self.service_safe_points(r).await?),
             Body::GatewayAlive(r) => Out::GatewayAlive(self.gateway_alive(now, r.gateway_id)),
             Body::LiveGateways(_) => Out::LiveGateways(self.live_gateways(now).await?),
             Body::SetPlacementRules(r) => Out::SetPlacementRules(self.set_placement_rules(r).await?),

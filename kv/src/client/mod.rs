@@ -37,6 +37,7 @@ mod round_trips;
 mod route;
 mod row_locks;
 mod scan;
+mod service_safe_points;
 mod size;
 mod snapshot;
 mod spans;

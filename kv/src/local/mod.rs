@@ -318,6 +318,7 @@ pub struct LocalPd {
     acknowledged: tokio::sync::Notify,
     deadlocks: Mutex<Detector>,
     safe_point: AtomicU64,
+    services: Mutex<BTreeMap<String, proto::wire::ServiceSafePoint>>,
 }
 
 #[derive(Default)]
@@ -339,6 +340,7 @@ impl LocalPd {
             acknowledged: tokio::sync::Notify::new(),
             deadlocks: Mutex::default(),
             safe_point: AtomicU64::new(0),
+            services: Mutex::default(),
         }
     }
 
@@ -446,6 +448,32 @@ impl Pd for LocalPd {
         const LEASE_MS: u64 = 1;
         let refuse_below = self.safe_point.load(Ordering::SeqCst);
         Ok(SafePointGrant { refuse_below, collect_below: 0, lease_ms: LEASE_MS })
+    }
+
+    async fn service_safe_points(
+        &self,
+        request: proto::wire::ServiceSafePointsRequest,
+    ) -> Result<proto::wire::ServiceSafePointsResponse, PdError> {
+        use proto::wire::{ServiceSafePoint, service_safe_points_request::Change};
+        let (now_ms, safe_point) = (self.now().physical_ms(), self.safe_point.load(Ordering::SeqCst));
+        let (mut services, mut answer) = (self.services.lock(), proto::wire::ServiceSafePointsResponse::default());
+        services.retain(|_, point| point.expires_ms > now_ms);
+        match request.change {
+            None => answer.points = services.values().cloned().collect(),
+            Some(Change::Set(claim)) if claim.ts < safe_point => answer.obstacle = Some(safe_point),
+            Some(Change::Set(claim)) => {
+                let expires_ms = now_ms.saturating_add(claim.ttl_ms);
+                let point = ServiceSafePoint { service: claim.service.clone(), ts: claim.ts, expires_ms };
+                services.insert(claim.service, point);
+            }
+            Some(Change::Remove(service)) => {
+                services.remove(&service);
+            }
+            Some(Change::DeleteDroppedUntil(until)) => {
+                answer.obstacle = services.values().map(|point| point.ts).filter(|ts| *ts < until).min();
+            }
+        }
+        Ok(answer)
     }
 
     async fn gateway_alive(&self, gateway: u64) -> Result<bool, PdError> {

@@ -579,6 +579,16 @@ impl kv::Pd for PdClient {
         }
     }
 
+    async fn service_safe_points(
+        &self,
+        request: wire::ServiceSafePointsRequest,
+    ) -> Result<wire::ServiceSafePointsResponse, PdError> {
+        match self.call(Body::ServiceSafePoints(request), self.deadline()).await? {
+            Out::ServiceSafePoints(answer) => Ok(answer),
+            _ => Err(odd_answer()),
+        }
+    }
+
     async fn gateway_alive(&self, gateway: u64) -> Result<bool, PdError> {
         let request = GatewayAliveRequest { gateway_id: gateway };
         match self.call(Body::GatewayAlive(request), self.deadline()).await? {

@@ -1,15 +1,66 @@
 //! The PD service's part of garbage collection: receives the nodes' GC reports, sends them the safe point, and advances
-//! it.
+//! it. Also persists the service safe points.
 
-use proto::{StoreId, wire};
+use std::collections::BTreeMap;
 
-use super::Service;
+use bytes::Bytes;
+use prost::Message;
+use proto::{StoreId, version::Feature, wire};
+
+use super::{Failure, Service, number};
 use crate::{
-    ClockReading, MetaError, keys,
+    ClockReading, GcRules, MetaError, SafePoint, keys,
     safe_point::{Report, SafePointGrant},
+    service_safe_points::{self, Refusal},
 };
 
+/// Reads the GC safe point and the service safe points from PD's durable records.
+pub(super) fn load(
+    durable: &BTreeMap<Bytes, Bytes>,
+    rules: GcRules,
+    now: ClockReading,
+) -> Result<SafePoint, MetaError> {
+    let chosen = proto::Timestamp(number(durable, keys::safe_point())?.unwrap_or(0));
+    let (mut state, key) = (SafePoint::restore(rules, chosen, now.monotonic_ms), keys::service_safe_points());
+    let stored = durable.get(&key).cloned().unwrap_or_default();
+    state.services = Message::decode(stored).map_err(|error| MetaError::Corrupt { key, reason: error.to_string() })?;
+    Ok(state)
+}
+
 impl Service {
+    /// Changes the service safe points durably, or lists them.
+    pub(super) async fn service_safe_points(
+        &self,
+        request: &wire::ServiceSafePointsRequest,
+    ) -> Result<wire::ServiceSafePointsResponse, Failure> {
+        // The lock also keeps the GC safe point from advancing between the check of a claim and its write.
+        let _writer = self.writer.lock().await;
+        let (before, safe_point, version) = {
+            let state = self.state.lock();
+            (state.safe_point.services.clone(), state.safe_point.now().refuse_below, state.version)
+        };
+        let now = self.oracle.lock().tso.last();
+        let Some(change) = &request.change else {
+            let points = service_safe_points::live(&before, now).cloned().collect();
+            return Ok(wire::ServiceSafePointsResponse { obstacle: None, points });
+        };
+        if !version.allows(Feature::LogicalReplication) {
+            let since = Feature::LogicalReplication.since();
+            return Err(Failure::Refused(format!("service safe points need cluster version {since}")));
+        }
+        let obstacle = match service_safe_points::changed(&before, change, now, safe_point) {
+            Ok(after) if after == before => None,
+            Ok(after) => {
+                self.write(vec![(keys::service_safe_points(), Some(after.encode_to_vec().into()))]).await?;
+                self.state.lock().safe_point.services = after;
+                None
+            }
+            Err(Refusal::Obstacle(ts)) => Some(ts.0),
+            Err(Refusal::Limit(limit)) => return Err(Failure::Refused(limit)),
+        };
+        Ok(wire::ServiceSafePointsResponse { obstacle, points: Vec::new() })
+    }
+
     /// Records a node's GC report, and returns the safe points to send to that node. The caller must confirm PD's
     /// leadership afterwards ([`crate::MetaStore::confirm`]), because a deposed PD's result may be outdated.
     pub(super) fn safe_point_reported(

@@ -392,6 +392,24 @@ async fn the_newest_placement_rules_are_durable() {
 }
 
 #[tokio::test]
+async fn service_safe_points_are_durable() {
+    use wire::service_safe_points_request::{Change, Claim};
+    let request = |change| Body::ServiceSafePoints(wire::ServiceSafePointsRequest { change: Some(change) });
+    let claim = || request(Change::Set(Claim { service: "a".into(), ts: 7, ttl_ms: u64::MAX }));
+    let region = Arc::new(Region1::default());
+    let pd = lead(&region, 5, now(0)).await;
+    pd.state.lock().version = wire::ClusterVersion::at(2);
+    admin(&pd, now(0), claim()).await.expect_err("an older PD would ignore it");
+    pd.state.lock().version = wire::ClusterVersion::at(3);
+    admin(&pd, now(0), claim()).await.expect("taken");
+    let new = lead(&region, 6, now(0)).await;
+    new.state.lock().version = wire::ClusterVersion::at(3);
+    let refusal = wire::ServiceSafePointsResponse { obstacle: Some(7), points: Vec::new() };
+    let answer = admin(&new, now(0), request(Change::DeleteDroppedUntil(8))).await;
+    assert_eq!(answer, Ok(pd_response::Body::ServiceSafePoints(refusal)));
+}
+
+#[tokio::test]
 async fn timestamps_do_not_wait_for_the_picture() {
     let pd = lead(&Arc::new(Region1::default()), 5, now(0)).await;
     report_all(&pd, now(0)).await;

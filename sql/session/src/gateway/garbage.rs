@@ -6,7 +6,8 @@
 //!   if that gateway died  another one finds the note ─► publishes the catalog ─► waits ─► deletes keys and note
 //! ```
 //!
-//! The wait is needed because a KV client may still read those keys to learn whether its commit succeeded.
+//! The wait is needed because a KV client may still read those keys to learn whether its commit succeeded. It lasts
+//! longer while a backup runs, or while a service safe point, such as that of a replication slot, lies before the drop.
 //!
 //! PD decides when a gateway is dead, and that gateway's commits are refused from then on. So a catalog that is loaded
 //! afterwards contains all schema changes of the dead gateway.
@@ -26,6 +27,7 @@ use catalog::{
     store,
 };
 use futures::FutureExt;
+use proto::Timestamp;
 use table::write::Isolation;
 
 use crate::{backup_hold as hold, config::GatewayConfig, gateway::Gateway};
@@ -47,39 +49,53 @@ const BATCH_WINDOW: Duration = Duration::from_secs(1);
 pub(crate) struct GarbageQueue {
     /// The tables and indexes being bulk-loaded by DDL that has neither committed nor rolled back yet.
     pub unpublished: BTreeSet<Garbage>,
-    /// The dropped tables and indexes, oldest first, each with the earliest time at which it may be deleted.
-    waiting: VecDeque<(kv::Instant, Garbage)>,
+    /// The dropped tables and indexes, oldest first, each with the earliest time at which it may be deleted, and with a
+    /// timestamp after its drop.
+    waiting: VecDeque<(kv::Instant, Timestamp, Garbage)>,
     has_worker: bool,
 }
 
 impl GarbageQueue {
     /// Queues dropped tables and indexes for deletion at the time `due`. Returns `true` if the caller must start the
     /// background task that deletes them.
-    fn push(&mut self, all: Vec<Garbage>, due: kv::Instant) -> bool {
-        for garbage in all {
-            self.unpublished.remove(&garbage);
-            self.waiting.push_back((due, garbage));
-        }
+    fn push(&mut self, all: Vec<Garbage>, due: kv::Instant, dropped: Timestamp) -> bool {
+        self.waiting.extend(all.into_iter().map(|garbage| (due, dropped, garbage)));
         !self.waiting.is_empty() && !std::mem::replace(&mut self.has_worker, true)
     }
 
     /// Returns when the next deletion is due. `None` means that the queue is empty and the background task must exit.
     fn next_due(&mut self) -> Option<kv::Instant> {
         self.has_worker = !self.waiting.is_empty();
-        self.waiting.front().map(|(due, _)| *due)
+        self.waiting.front().map(|(due, ..)| *due)
     }
 
-    /// Removes and returns the next batch of dropped tables and indexes whose deletion is due at `now`.
-    fn take(&mut self, now: kv::Instant) -> Vec<Garbage> {
-        let count = self.waiting.iter().take(BATCH_MAX).take_while(|(due, _)| *due <= now).count();
-        self.waiting.drain(..count).map(|(_, garbage)| garbage).collect()
+    /// Removes and returns the next batch of dropped tables and indexes whose deletion is due at `now`, with a
+    /// timestamp after their drops.
+    fn take(&mut self, now: kv::Instant) -> (Vec<Garbage>, Timestamp) {
+        let count = self.waiting.iter().take(BATCH_MAX).take_while(|(due, ..)| *due <= now).count();
+        let dropped = self.waiting.iter().take(count).map(|(_, dropped, _)| *dropped).max();
+        (self.waiting.drain(..count).map(|(.., garbage)| garbage).collect(), dropped.unwrap_or(Timestamp::ZERO))
     }
 }
 
-/// Waits until no running backup may still need the data of dropped tables.
-async fn wait_for_backups(client: &kv::Client, clock: &dyn kv::Clock) {
-    while !matches!(hold::any(client).await, Ok(false)) {
-        clock.sleep(RETRY_PAUSE).await;
+/// Dead gateways whose garbage awaits deletion, and a timestamp after all their drops.
+type DeadGateways = (BTreeSet<u64>, Timestamp);
+
+/// Returns whether no backup and no service safe point needs the data of tables that were dropped up to `dropped`.
+async fn may_delete(client: &kv::Client, dropped: Timestamp) -> SqlResult<bool> {
+    Ok(!hold::any(client).await? && client.may_delete_dropped(dropped).await?)
+}
+
+/// Queues dropped tables and indexes for deletion. Deletes all queued ones, unless another task already does.
+async fn enqueue(gateway: Weak<Gateway>, config: GatewayConfig, all: Vec<Garbage>) {
+    let dropped = loop {
+        match config.client.timestamp().await {
+            Ok(now) => break now,
+            Err(_) => config.clock.sleep(RETRY_PAUSE).await,
+        }
+    };
+    if gateway.upgrade().is_some_and(|gateway| gateway.garbage().push(all, config.clock.now() + AGE, dropped)) {
+        delete_queued(gateway, config).await;
     }
 }
 
@@ -99,8 +115,10 @@ async fn delete_queued(gateway: Weak<Gateway>, GatewayConfig { client, clock, ..
     while let Some(due) = gateway.upgrade().and_then(|gateway| gateway.garbage().next_due()) {
         let until = (due + BATCH_WINDOW).max(clock.now());
         clock.sleep(until.since(clock.now())).await;
-        let Some(batch) = gateway.upgrade().map(|gateway| gateway.garbage().take(until)) else { return };
-        wait_for_backups(&client, &*clock).await;
+        let Some((batch, dropped)) = gateway.upgrade().map(|gateway| gateway.garbage().take(until)) else { return };
+        while !may_delete(&client, dropped).await.unwrap_or(false) {
+            clock.sleep(RETRY_PAUSE).await;
+        }
         garbage::delete(&client, &batch).await;
     }
 }
@@ -167,15 +185,31 @@ impl Gateway {
     }
 
     fn collect_all(self: &Arc<Self>, all: Vec<Garbage>) {
-        let config = self.config();
-        let needs_worker = self.garbage().push(all, config.clock.now() + AGE);
-        if needs_worker {
-            config.spawn.spawn_bulk(delete_queued(Arc::downgrade(self), config.clone()).boxed());
+        if all.is_empty() {
+            return;
         }
+        for garbage in &all {
+            self.garbage().unpublished.remove(garbage);
+        }
+        self.config().spawn.spawn_bulk(enqueue(Arc::downgrade(self), self.config().clone(), all).boxed());
     }
 
-    /// Deletes the dropped tables and indexes that dead gateways have left undeleted.
-    async fn sweep_garbage(&self) -> SqlResult<()> {
+    /// Deletes the dropped tables and indexes that dead gateways have left undeleted. If their data is still needed,
+    /// leaves the gateways in `postponed` for the next call.
+    async fn sweep_garbage(&self, postponed: &mut Option<DeadGateways>) -> SqlResult<()> {
+        if postponed.is_none() {
+            *postponed = self.dead_gateways().await?;
+        }
+        let Some((gone, dropped)) = postponed.clone() else { return Ok(()) };
+        if may_delete(self.client(), dropped).await? {
+            *postponed = None;
+            garbage::take_over(self.client(), &gone).await?;
+        }
+        Ok(())
+    }
+
+    /// Finds the dead gateways that have left garbage, and waits until no transaction can use it.
+    async fn dead_gateways(&self) -> SqlResult<Option<DeadGateways>> {
         let GatewayConfig { client, pd, clock, .. } = self.config();
         let owners: BTreeSet<u64> =
             garbage::notes(&client.begin().await?).await?.iter().map(|note| note.owner).collect();
@@ -186,20 +220,21 @@ impl Gateway {
             }
         }
         if gone.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
         // A dead node may have committed a DROP without publishing it. Publish the newest catalog version first, so
         // that no node still uses the data.
         self.publish(store::version(&client.begin().await?).await?.into()).await?;
+        let dropped = client.timestamp().await?;
         clock.sleep(AGE).await;
-        wait_for_backups(client, &**clock).await;
-        garbage::take_over(client, &gone).await
+        Ok(Some((gone, dropped)))
     }
 }
 
 /// The gateway's periodic maintenance loop. It deletes the temporary tables and dropped data that dead gateways have
 /// left behind, and resends the replica placement rules to PD. It ends when the gateway is dropped.
 pub(crate) async fn sweep(gateway: Weak<Gateway>) {
+    let mut postponed = None;
     while let Some(this) = gateway.upgrade() {
         if let Err(error) = this.drop_orphans().await {
             tracing::warn!(%error, "temporary objects of gateways that are gone were not dropped yet");
@@ -211,7 +246,7 @@ pub(crate) async fn sweep(gateway: Weak<Gateway>) {
         if let Err(error) = this.reconcile_placement().await {
             tracing::warn!(%error, "PD may lack the newest placement rules");
         }
-        if let Err(error) = this.sweep_garbage().await {
+        if let Err(error) = this.sweep_garbage(&mut postponed).await {
             tracing::warn!(%error, "garbage of gateways that are gone was not deleted yet");
         }
     }
@@ -225,13 +260,13 @@ mod tests {
     fn one_worker_takes_bounded_batches_of_what_is_due() {
         let at = |seconds| kv::Instant::default() + Duration::from_secs(seconds);
         let mut queue = GarbageQueue::default();
-        assert!(!queue.push(Vec::new(), at(1)));
-        assert_eq!((0..400).filter(|id| queue.push(vec![Garbage::Storage(*id)], at(1))).count(), 1);
-        assert!(!queue.push(vec![Garbage::Index(1, 2)], at(5)));
-        assert_eq!([0, 1, 1, 1].map(|now| queue.take(at(now)).len()), [0, BATCH_MAX, 400 - BATCH_MAX, 0]);
+        assert!(!queue.push(Vec::new(), at(1), Timestamp(1)));
+        assert_eq!((0..400).filter(|id| queue.push(vec![Garbage::Storage(*id)], at(1), Timestamp(1))).count(), 1);
+        assert!(!queue.push(vec![Garbage::Index(1, 2)], at(5), Timestamp(5)));
+        assert_eq!([0, 1, 1, 1].map(|now| queue.take(at(now)).0.len()), [0, BATCH_MAX, 400 - BATCH_MAX, 0]);
         assert_eq!(queue.next_due(), Some(at(5)));
-        assert_eq!(queue.take(at(5)), [Garbage::Index(1, 2)]);
+        assert_eq!(queue.take(at(5)), (vec![Garbage::Index(1, 2)], Timestamp(5)));
         assert_eq!(queue.next_due(), None);
-        assert!(queue.push(vec![Garbage::Storage(7)], at(9)), "the worker has ended");
+        assert!(queue.push(vec![Garbage::Storage(7)], at(9), Timestamp(9)), "the worker has ended");
     }
 }

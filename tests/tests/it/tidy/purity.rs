@@ -40,6 +40,7 @@ const PURE: &[&str] = &[
     "pd/src/catalog_lease.rs",
     "pd/src/gateways.rs",
     "pd/src/safe_point.rs",
+    "pd/src/service_safe_points.rs",
     "pd/src/unsafe_recovery.rs",
     "pd/src/checker/",
     "pd/src/operator/",

@@ -1,0 +1,56 @@
+//! Service safe points: durable claims at PD on old versions, and on the rows of dropped tables.
+//!
+//! They need the cluster version of [`Feature::LogicalReplication`].
+
+use std::time::Duration;
+
+use proto::{
+    Timestamp,
+    version::Feature,
+    wire::{
+        ServiceSafePoint, ServiceSafePointsRequest,
+        service_safe_points_request::{Change, Claim},
+    },
+};
+
+use super::Client;
+use crate::Error;
+
+impl Client {
+    /// Keeps everything that snapshots from `ts` on can read, for `ttl` from now, also across restarts of all nodes.
+    /// Replaces the earlier safe point of `service`.
+    ///
+    /// Fails with [`Error::SnapshotTooOld`] if some of that may already be deleted.
+    pub async fn set_service_safe_point(&self, service: &str, ts: Timestamp, ttl: Duration) -> Result<(), Error> {
+        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        match self.change_services(Change::Set(Claim { service: service.to_owned(), ts: ts.0, ttl_ms })).await? {
+            Some(safe_point) => Err(Error::SnapshotTooOld { ts, safe_point }),
+            None => Ok(()),
+        }
+    }
+
+    /// Removes the safe point of `service`, if it has one.
+    pub async fn remove_service_safe_point(&self, service: &str) -> Result<(), Error> {
+        self.change_services(Change::Remove(service.to_owned())).await.map(drop)
+    }
+
+    /// Returns the service safe points that have not expired.
+    pub async fn service_safe_points(&self) -> Result<Vec<ServiceSafePoint>, Error> {
+        Ok(self.inner.pd.service_safe_points(ServiceSafePointsRequest { change: None }).await?.points)
+    }
+
+    /// Returns whether the rows of tables that were dropped up to `until` may be deleted, because no service safe point
+    /// lies before it. If so, PD refuses such a safe point from then on.
+    pub async fn may_delete_dropped(&self, until: Timestamp) -> Result<bool, Error> {
+        if !self.inner.pd.cluster_version().await?.allows(Feature::LogicalReplication) {
+            return Ok(true);
+        }
+        Ok(self.change_services(Change::DeleteDroppedUntil(until.0)).await?.is_none())
+    }
+
+    /// Asks PD for a change, and returns the timestamp that prevents it, if any.
+    async fn change_services(&self, change: Change) -> Result<Option<Timestamp>, Error> {
+        let answer = self.inner.pd.service_safe_points(ServiceSafePointsRequest { change: Some(change) }).await?;
+        Ok(answer.obstacle.map(Timestamp))
+    }
+}

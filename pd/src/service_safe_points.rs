@@ -1,0 +1,103 @@
+//! Service safe points: durable claims on old data by readers that have no open transaction, such as replication slots.
+//! Pure logic, without I/O.
+//!
+//! Old data is deleted in two ways, and a claim holds back both. The GC safe point does not pass a claim. And a gateway
+//! asks before it deletes the rows of a dropped table, which PD allows only if no claim lies before the drop. PD
+//! remembers the latest drop that it has allowed, and refuses older claims. So an accepted claim is always complete.
+
+use proto::{
+    Timestamp,
+    wire::{ServiceSafePoint, ServiceSafePoints, service_safe_points_request::Change},
+};
+
+/// The maximum number of service safe points. Each change rewrites all of them.
+const MAX_SERVICES: usize = 1_000;
+/// The maximum length of a service's name, in bytes.
+const MAX_NAME_BYTES: usize = 128;
+
+/// The reason why a change is refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The oldest timestamp that can still be claimed, or the claim that forbids a deletion.
+    Obstacle(Timestamp),
+    /// The change exceeds the named limit.
+    Limit(String),
+}
+
+/// Returns the claims that have not expired at PD's timestamp `now`.
+pub fn live(record: &ServiceSafePoints, now: Timestamp) -> impl Iterator<Item = &ServiceSafePoint> {
+    record.points.iter().filter(move |point| point.expires_ms > now.physical_ms())
+}
+
+/// Returns the oldest timestamp that is claimed at `now`.
+pub fn oldest(record: &ServiceSafePoints, now: Timestamp) -> Option<Timestamp> {
+    live(record, now).map(|point| Timestamp(point.ts)).min()
+}
+
+/// Returns the record after `change`, without expired claims. `safe_point` is the GC safe point.
+pub fn changed(
+    record: &ServiceSafePoints,
+    change: &Change,
+    now: Timestamp,
+    safe_point: Timestamp,
+) -> Result<ServiceSafePoints, Refusal> {
+    let (mut points, mut dropped_until) = (Vec::from_iter(live(record, now).cloned()), record.dropped_until);
+    match change {
+        Change::Set(claim) => {
+            let earliest = safe_point.max(Timestamp(dropped_until));
+            if Timestamp(claim.ts) < earliest {
+                return Err(Refusal::Obstacle(earliest));
+            }
+            points.retain(|point| point.service != claim.service);
+            if points.len() >= MAX_SERVICES || claim.service.len() > MAX_NAME_BYTES {
+                let limit = format!("at most {MAX_SERVICES} service safe points, named by {MAX_NAME_BYTES} bytes");
+                return Err(Refusal::Limit(limit));
+            }
+            let expires_ms = now.physical_ms().saturating_add(claim.ttl_ms);
+            points.push(ServiceSafePoint { service: claim.service.clone(), ts: claim.ts, expires_ms });
+        }
+        Change::Remove(service) => points.retain(|point| point.service != *service),
+        Change::DeleteDroppedUntil(ts) => match oldest(record, now).filter(|claim| claim.0 < *ts) {
+            Some(claim) => return Err(Refusal::Obstacle(claim)),
+            None => dropped_until = dropped_until.max(*ts),
+        },
+    }
+    Ok(ServiceSafePoints { points, dropped_until })
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::wire::service_safe_points_request::Claim;
+
+    use super::*;
+
+    fn ts(ms: u64) -> Timestamp {
+        Timestamp::new(ms, 0)
+    }
+
+    fn claim(service: &str, ms: u64, ttl_ms: u64) -> Change {
+        Change::Set(Claim { service: service.into(), ts: ts(ms).0, ttl_ms })
+    }
+
+    #[test]
+    fn a_claim_lasts_until_it_is_moved_removed_or_expired() {
+        let change = |record: &ServiceSafePoints, change: Change| changed(record, &change, ts(100), ts(10));
+        let empty = ServiceSafePoints::default();
+        assert_eq!(change(&empty, claim("a", 9, 50)), Err(Refusal::Obstacle(ts(10))));
+        let both = change(&change(&empty, claim("a", 10, 50)).unwrap(), claim("b", 30, u64::MAX)).unwrap();
+        assert_eq!([149, 150].map(|now| oldest(&both, ts(now))), [Some(ts(10)), Some(ts(30))]);
+        assert_eq!(oldest(&change(&both, claim("a", 20, 50)).unwrap(), ts(100)), Some(ts(20)));
+        assert_eq!(oldest(&change(&both, Change::Remove("a".into())).unwrap(), ts(100)), Some(ts(30)));
+        assert!(matches!(change(&both, claim(&"n".repeat(200), 20, 50)), Err(Refusal::Limit(_))));
+    }
+
+    #[test]
+    fn a_claim_and_the_deletion_of_a_later_drop_exclude_each_other() {
+        let claimed = changed(&ServiceSafePoints::default(), &claim("a", 20, 50), ts(100), ts(0)).unwrap();
+        let delete = Change::DeleteDroppedUntil(ts(40).0);
+        assert_eq!(changed(&claimed, &delete, ts(149), ts(0)), Err(Refusal::Obstacle(ts(20))));
+        let deleted = changed(&claimed, &delete, ts(150), ts(0)).unwrap();
+        assert_eq!(changed(&deleted, &claim("a", 20, 50), ts(151), ts(0)), Err(Refusal::Obstacle(ts(40))));
+        assert!(changed(&deleted, &claim("a", 40, 50), ts(151), ts(0)).is_ok());
+    }
+}
