@@ -44,7 +44,7 @@ impl Postgres {
         let log = server.dir.path().join("log").display().to_string();
         let options = format!(
             "-p {} -c listen_addresses=127.0.0.1 -c unix_socket_directories='' -c fsync=off -c jit=off -c timezone=UTC \
-             -c max_connections={CONNECTIONS_MAX}",
+             -c max_connections={CONNECTIONS_MAX} -c wal_level=logical",
             server.port.number()
         );
         server.run("pg_ctl", &["-l", &log, "-o", &options, "-w", "start"]);

@@ -36,6 +36,12 @@ pub enum View {
     PgLocks,
     /// `pg_stat_activity`: the sessions of all nodes.
     PgStatActivity,
+    /// `pg_replication_slots`: the replication slots of all databases.
+    ReplicationSlots,
+    /// `pg_stat_replication_slots`: how much was decoded from each slot.
+    SlotStatistics,
+    /// `pg_stat_replication`: the replication connections of all nodes.
+    Senders,
     /// `pg_stat_progress_copy`: the progress of running COPY statements.
     CopyProgress,
     /// `pg_stat_progress_create_index`: the progress of running index builds.
@@ -62,6 +68,9 @@ impl View {
             ("pg_catalog", "pg_stat_progress_cluster") => View::RewriteProgress,
             ("pg_catalog", "pg_locks") => View::PgLocks,
             ("pg_catalog", "pg_stat_activity") => View::PgStatActivity,
+            ("pg_catalog", "pg_replication_slots") => View::ReplicationSlots,
+            ("pg_catalog", "pg_stat_replication_slots") => View::SlotStatistics,
+            ("pg_catalog", "pg_stat_replication") => View::Senders,
             ("pg_catalog", "pg_stat_progress_copy") => View::CopyProgress,
             ("pg_catalog", "pg_stat_progress_create_index") => View::IndexProgress,
             _ => return None,

@@ -94,6 +94,7 @@ pub use encoding::Encoding;
 pub use extensions::base_type::members as type_members;
 pub use functions::current_of::NAME as CURRENT_OF;
 pub use functions::partition_classes::SATISFIES_NAME as SATISFIES_HASH_PARTITION;
+pub use functions::record_functions::SLOT_FUNCTIONS;
 pub use functions::statistics;
 pub use functions::{
     call_scope,

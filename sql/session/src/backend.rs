@@ -26,7 +26,7 @@ use catalog::{
 use parking_lot::Mutex;
 use proto::{
     Timestamp,
-    wire::{Progress, SessionState, SessionStatus, SignalRequest},
+    wire::{Progress, SenderStatus, SessionState, SessionStatus, SignalRequest},
 };
 use table::{
     counters::{Counter, Counters},
@@ -118,6 +118,34 @@ struct Activity {
     /// How long a lock wait must last to be logged (`deadlock_timeout`); `None` if `log_lock_waits` is off.
     log_lock_waits_after: Option<Duration>,
     times: UncountedTimes,
+    slots: SlotActivity,
+}
+
+/// A session's use of replication slots.
+#[derive(Debug, Default)]
+struct SlotActivity {
+    /// The name of each living [`SlotClaim`].
+    claims: Vec<String>,
+    /// The names of the session's temporary slots.
+    temporary: BTreeSet<String>,
+    sender: Option<SenderStatus>,
+}
+
+/// Lists a replication slot in its session's status until it is dropped.
+#[derive(Debug)]
+pub(crate) struct SlotClaim {
+    backend: Arc<Backend>,
+    name: String,
+}
+
+impl Drop for SlotClaim {
+    fn drop(&mut self) {
+        let slots = &mut self.backend.activity.lock().slots;
+        if let Some(at) = slots.claims.iter().position(|name| *name == self.name) {
+            slots.claims.swap_remove(at);
+        }
+        slots.sender = None;
+    }
 }
 
 /// The times of a session, in microseconds, that are not yet part of its database's counters.
@@ -472,6 +500,39 @@ impl Backend {
         }
     }
 
+    /// Tells other sessions that this one uses the replication slot `name`, or is about to.
+    pub(crate) fn claim_slot(self: &Arc<Self>, name: &str) -> SlotClaim {
+        self.activity.lock().slots.claims.push(name.to_owned());
+        SlotClaim { backend: Arc::clone(self), name: name.to_owned() }
+    }
+
+    /// Records whether the session has a temporary slot of this name.
+    pub(crate) fn set_temporary_slot(&self, name: &str, exists: bool) {
+        let temporary = &mut self.activity.lock().slots.temporary;
+        match exists {
+            true => temporary.insert(name.to_owned()),
+            false => temporary.remove(name),
+        };
+    }
+
+    pub(crate) fn has_temporary_slot(&self, name: &str) -> bool {
+        self.activity.lock().slots.temporary.contains(name)
+    }
+
+    /// Gives up the session's temporary slots, which then count as dropped.
+    pub(crate) fn end_temporary_slots(&self) {
+        self.activity.lock().slots.temporary.clear();
+    }
+
+    /// Records the progress of the session's replication stream.
+    pub(crate) fn set_sender(&self, sender: SenderStatus) {
+        self.activity.lock().slots.sender = Some(sender);
+    }
+
+    pub(crate) fn sender(&self) -> Option<SenderStatus> {
+        self.activity.lock().slots.sender
+    }
+
     fn status(&self) -> SessionStatus {
         let activity = self.activity.lock();
         let open = activity.transaction.as_ref();
@@ -480,6 +541,8 @@ impl Backend {
             xid: open.map_or(0, |open| open.xid),
             admission_wait: self.cancel.admission_wait(),
             progress: activity.progress.clone(),
+            slots: activity.slots.claims.iter().chain(&activity.slots.temporary).cloned().collect(),
+            sender: activity.slots.sender,
             read_only: open.is_some_and(|open| open.read_only),
             safe_snapshot_blockers: open.map_or_else(Vec::new, |open| open.blockers.clone()),
             database: self.database.name.clone(),

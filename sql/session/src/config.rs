@@ -55,11 +55,12 @@ pub struct ClientAccess {
 
 impl ClientAccess {
     /// Returns the names and values of the settings that show these properties.
-    pub(crate) fn settings(&self) -> [(&'static str, String); 4] {
+    pub(crate) fn settings(&self) -> [(&'static str, String); 5] {
         [
             ("port", self.port.to_string()),
             ("ssl", if self.has_tls { "on" } else { "off" }.to_owned()),
             ("max_connections", self.max_connections.to_string()),
+            ("max_wal_senders", self.max_connections.to_string()),
             ("superuser_reserved_connections", self.reserved_connections.to_string()),
         ]
     }

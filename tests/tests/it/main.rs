@@ -31,6 +31,7 @@ mod regions;
 mod security;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod sessions;
+mod slots;
 mod stale_reads;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod survival;

@@ -18,7 +18,7 @@
 //!   table 15 statistics     storage id u32     → counts, a sample        see `table::statistics`
 //!   table 16 journal        slot u32           → a version's records     see `journal`
 //!   table 17 decoding notes                                              see `decoding_notes`
-//!   table 18 slots                                                       see `session::replication::slots`
+//!   table 18 slots                                                       see `session::replication_slots`
 //!   table 19 origins, table 20 subscriptions' state                      see `session::subscription`
 //!   table 21 backup schedule                                             see `session::backup`
 //! ```

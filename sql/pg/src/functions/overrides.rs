@@ -228,6 +228,12 @@ fn replacement(function: u32) -> Option<Implementation> {
             (bivariate::AGGREGATES.contains(&function) || bivariate::has_state(function))
                 .then_some(Implementation::Regression)
         })
+        .or_else(|| {
+            record_functions::SLOT_FUNCTIONS
+                .iter()
+                .find(|own| own.0 == function)
+                .map(|_| Implementation::SessionRecords)
+        })
         .or_else(|| sizes::estimate(function).map(Implementation::Sized))
         .or_else(|| {
             (regex_locale::takes_pattern(function) || regex_locale::takes_path(function))
@@ -279,9 +285,11 @@ pub const SESSIONS: &[&str] = &[
     "pg_conf_load_time",
     "pg_conversion_is_visible",
     "pg_current_snapshot",
+    "pg_current_wal_*",
     "pg_current_xact_id*",
     "pg_database_size",
     "pg_describe_object",
+    "pg_drop_replication_slot",
     "pg_event_trigger_table_rewrite_*",
     "pg_export_snapshot",
     "pg_filenode_relation",
@@ -317,6 +325,7 @@ pub const SESSIONS: &[&str] = &[
     "pg_stat_get_*",
     "pg_stat_have_stats",
     "pg_stat_reset",
+    "pg_stat_reset_replication_slot",
     "pg_stat_reset_shared",
     "pg_stat_reset_single_*",
     "pg_stat_statements_reset",

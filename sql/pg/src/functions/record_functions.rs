@@ -14,6 +14,27 @@ pub(crate) const PUBLICATION_TABLES: u32 = 6119;
 /// `pg_get_object_address`, `pg_event_trigger_ddl_commands` and `pg_get_publication_tables`.
 pub(crate) const OIDS: [u32; 6] = [3382, 3566, 3839, 3954, 4568, PUBLICATION_TABLES];
 
+/// The functions about replication slots: `pg_proc.oid`, name, and the system view whose columns they show, if any.
+pub const SLOT_FUNCTIONS: [(u32, &str, Option<&str>); 8] = [
+    (3099, "pg_stat_get_wal_senders", Some("pg_stat_replication")),
+    (3781, "pg_get_replication_slots", Some("pg_replication_slots")),
+    (3786, "pg_create_logical_replication_slot", None),
+    (3878, "pg_replication_slot_advance", None),
+    (4222, "pg_copy_logical_replication_slot", None),
+    (4223, "pg_copy_logical_replication_slot", None),
+    (4224, "pg_copy_logical_replication_slot", None),
+    (6169, "pg_stat_get_replication_slot", Some("pg_stat_replication_slots")),
+];
+
+/// Picks the output columns of `function` from rows of a system view. Those that only later versions have are NULL.
+fn columns_of(function: &ProcRow, view: &str, rows: crate::Rows) -> crate::Rows {
+    let columns = crate::relations::named("pg_catalog", view).map_or(&[][..], |view| &view.columns[..]);
+    let names = function.argnames.unwrap_or_default().get(function.argtypes.len()..).unwrap_or_default();
+    let places = Vec::from_iter(names.iter().map(|name| columns.iter().position(|(column, _)| column == name)));
+    let pick = |row: Vec<Value>| places.iter().map(|place| place.map_or(Value::Null, |at| row[at].clone())).collect();
+    rows.into_iter().map(pick).collect()
+}
+
 /// Returns the row of a built-in function with the signature that it has in PostgreSQL 15.
 pub(crate) fn signature(row: &ProcRow) -> ProcRow {
     match row.oid {
@@ -39,5 +60,9 @@ pub(crate) fn call(function: u32, arguments: &[Value], host: &dyn Host) -> Resul
     let row = row.ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
     let types = row.allargtypes.unwrap_or_default().get(row.argtypes.len()..).unwrap_or_default();
     let record = |values: Vec<Value>| Value::Record(Box::new(Record::new(types.to_vec(), values)));
-    Ok(host.rows(row.name, arguments)?.into_iter().map(record).collect())
+    let mut rows = host.rows(row.name, arguments)?;
+    if let Some((_, _, Some(view))) = SLOT_FUNCTIONS.iter().find(|(oid, ..)| *oid == function) {
+        rows = columns_of(&row, view, rows);
+    }
+    Ok(rows.into_iter().map(record).collect())
 }

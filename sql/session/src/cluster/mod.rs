@@ -19,6 +19,7 @@
 mod jobs;
 pub(crate) mod lock_waits;
 mod locks;
+pub(crate) mod replication;
 mod rows;
 mod sessions;
 mod statements;

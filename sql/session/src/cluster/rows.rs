@@ -41,6 +41,9 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
     let mut rows = match view {
         View::PgLocks => SystemTable::of(PG_CATALOG, "pg_locks"),
         View::PgStatActivity => SystemTable::of(PG_CATALOG, "pg_stat_activity"),
+        View::ReplicationSlots => SystemTable::of(PG_CATALOG, "pg_replication_slots"),
+        View::SlotStatistics => SystemTable::of(PG_CATALOG, "pg_stat_replication_slots"),
+        View::Senders => SystemTable::of(PG_CATALOG, "pg_stat_replication"),
         View::CopyProgress => SystemTable::of(PG_CATALOG, "pg_stat_progress_copy"),
         View::IndexProgress => SystemTable::of(PG_CATALOG, "pg_stat_progress_create_index"),
         View::RewriteProgress => SystemTable::of(PG_CATALOG, "pg_stat_progress_cluster"),
@@ -62,6 +65,10 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
             let all = crate::statement_statistics::fetch(client).await?;
             all.iter().for_each(|status| super::statements::statement(&mut rows, catalog, status));
         }
+        View::ReplicationSlots | View::SlotStatistics => {
+            super::replication::slots(&mut rows, view, client, catalog).await?
+        }
+        View::Senders => super::replication::senders(&mut rows, client, catalog).await?,
         View::NamespaceGrants => namespace_grants(&mut rows, catalog.roles()),
         View::Jobs => super::jobs::fetch(&mut rows, client, catalog, tables).await?,
         View::CopyProgress | View::IndexProgress | View::RewriteProgress => {

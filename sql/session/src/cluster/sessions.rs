@@ -124,7 +124,7 @@ pub(super) fn activity(
 }
 
 /// Returns whether the current user may see a session's activity.
-fn sees(catalog: &CatalogSnapshot, session: &SessionStatus) -> bool {
+pub(super) fn sees(catalog: &CatalogSnapshot, session: &SessionStatus) -> bool {
     let role = catalog.roles().named(&session.user).map(|role| role.oid);
     role.into_iter().chain([READ_ALL_STATS]).any(|role| catalog.acts_as(catalog.user(), role))
 }

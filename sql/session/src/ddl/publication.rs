@@ -8,7 +8,7 @@ use catalog::{
     access::{Class, SYSTEM_COLUMNS, Securable, denied},
     acl, analyzer_catalog,
     descriptor::TEMPORARY,
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult, SqlState},
     properties::{Properties, Publication, PublishedTable},
     system::PG_CATALOG,
     table_locks::Mode,
@@ -42,7 +42,7 @@ pub async fn run(
 ) -> SqlResult<Vec<SqlError>> {
     let catalog = Arc::clone(&pending.catalog);
     if let PublicationAction::Create(members, parameters) = &statement.action {
-        return create(gateway, pending, statement, (members.as_ref(), *parameters)).await;
+        return create(gateway, pending, statement, (members.as_ref(), *parameters)).await.map(|()| Vec::new());
     }
     let object = catalog.unqualified(Class::Publication, &statement.name)?;
     Securable::object(object).iter().try_for_each(|found| catalog.check_owner(found))?;
@@ -84,7 +84,7 @@ async fn create(
     pending: &mut PendingDdl,
     statement: &PublicationStatement,
     (members, parameters): (Option<&MemberList>, PublicationParameters),
-) -> SqlResult<Vec<SqlError>> {
+) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     catalog.check(&catalog.own_database(), acl::CREATE)?;
     if !catalog.is_superuser() && members.is_none_or(|own| !own.schemas.is_empty()) {
@@ -101,9 +101,7 @@ async fn create(
     if let Some(members) = members {
         put_members(gateway, pending, (&object, members), statement).await?;
     }
-    let message = "wal_level is insufficient to publish logical changes";
-    let warning = SqlError::notice(Severity::Warning, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
-    Ok(vec![warning.with_hint("Set wal_level to \"logical\" before creating subscriptions.")])
+    Ok(())
 }
 
 fn set_parameters(own: &mut Publication, parameters: PublicationParameters) {

@@ -129,6 +129,8 @@ impl Gateway {
             }
             let (watched, backends) = (Arc::clone(&catalog), Arc::clone(&self.backends));
             self.config.spawn.spawn_bulk(Arc::clone(&self.statistics).keep_fresh(Arc::clone(&catalog)).boxed());
+            let slots = crate::replication_slots::maintenance::run(self.config.clone(), Arc::clone(&catalog));
+            self.config.spawn.spawn(slots.boxed());
             self.config.spawn.spawn(async move { catalog.keep().await }.boxed());
             self.config.spawn.spawn(async move { watched.watch(|| backends.end_holders()).await }.boxed());
             let gateway = Arc::downgrade(self);

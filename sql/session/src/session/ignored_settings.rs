@@ -61,10 +61,10 @@ const SERVER: &str = "\
     debug_assertions=off fsync=on full_page_writes=on hot_standby=off hot_standby_feedback=off huge_pages=off \
     log_checkpoints=off log_destination=stderr log_timezone=UTC logging_collector=off max_function_args=100 \
     max_locks_per_transaction=64 max_logical_replication_workers=0 max_pred_locks_per_transaction=64 \
-    max_replication_slots=0 max_wal_senders=0 max_wal_size=1GB max_worker_processes=8 min_wal_size=80MB \
+    max_replication_slots=200 max_slot_wal_keep_size=-1 max_wal_size=1GB max_worker_processes=8 min_wal_size=80MB \
     segment_size=1GB shared_buffers=128MB shared_preload_libraries= synchronous_standby_names= \
     track_activity_query_size=1kB track_commit_timestamp=off unix_socket_directories= wal_block_size=8192 \
-    wal_buffers=4MB wal_keep_size=0 wal_level=minimal wal_log_hints=off wal_segment_size=16MB";
+    wal_buffers=4MB wal_keep_size=0 wal_level=logical wal_log_hints=off wal_segment_size=16MB";
 
 /// The type of a setting's value.
 enum Form {
@@ -169,6 +169,7 @@ mod tests {
         assert_eq!(value("random_page_cost", "1.1").as_deref(), Some("1.1"));
         assert_eq!(value("force_parallel_mode", "1").as_deref(), Some("on"));
         assert_eq!(value("constraint_exclusion", "sometimes"), None);
+        assert_eq!(find("max_replication_slots").unwrap().default, crate::replication_slots::MAX_SLOTS.to_string());
         assert_eq!(value("random_page_cost", "cheap"), None);
         assert!(find("array_nulls").is_none() && all().iter().all(|idle| idle.checked(idle.default).is_some()));
     }

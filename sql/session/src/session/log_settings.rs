@@ -9,7 +9,7 @@ use std::time::Duration;
 pub(super) const TRACE_SAMPLE_RATE: &str = "flaredb.trace_sample_rate";
 
 /// The names of the logging and tracing settings.
-pub(super) const NAMES: [&str; 9] = [
+pub(super) const NAMES: &[&str] = &[
     "deadlock_timeout",
     "log_connections",
     "log_disconnections",
@@ -19,6 +19,7 @@ pub(super) const NAMES: [&str; 9] = [
     "log_parameter_max_length",
     "log_statement",
     TRACE_SAMPLE_RATE,
+    crate::replication_slots::KEEP_TIME,
 ];
 
 /// The values of `log_statement`. Each logs the statements of its own class and of the classes before it.

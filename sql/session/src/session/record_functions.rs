@@ -16,6 +16,10 @@ use super::host::SessionHost;
 impl SessionHost<'_> {
     /// Returns the fields of the records that the function `name` returns.
     pub(super) fn records(&self, name: &str, arguments: &[Value]) -> SqlResult<Rows> {
+        if pg::SLOT_FUNCTIONS.iter().any(|(_, function, _)| *function == name) {
+            super::nested_reads::note_observation();
+            return self.guard.block_on(Box::pin(self.session.borrow_mut().slot_records(name, arguments)))?;
+        }
         let catalog = self.described_catalog();
         let identity = || {
             let address = object_address::address_in(arguments);

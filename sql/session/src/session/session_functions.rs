@@ -11,7 +11,7 @@ use catalog::{
 };
 use proto::wire::SignalRequest;
 
-use super::{Session, settings::Settings, transaction::State};
+use super::{Session, replication::slots, settings::Settings, transaction::State};
 use crate::{
     advisory::{AdvisoryRequest, Name, Scope},
     backend::Backend,
@@ -56,6 +56,7 @@ impl Session {
                 return Ok(void());
             }
             "set_config" => return self.set_config(arguments),
+            _ if slots::is_function(name) => return Box::pin(self.slot_function(name, arguments)).await,
             _ if arguments.iter().any(Datum::is_null) => return Ok(Datum::Null),
             _ => {}
         }

@@ -6,6 +6,7 @@ use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::{DateFormat, DateOrder, DateStyle, IntervalStyle};
 
 use super::setting_descriptions::is_boolean;
+pub(super) use crate::setting_units::duration;
 
 /// The settings of PL/pgSQL, without their prefix.
 const PLPGSQL_SETTINGS: [&str; 5] =
@@ -143,24 +144,15 @@ pub(super) fn shown_duration(milliseconds: u64) -> String {
     unit.map_or_else(|| "0".to_owned(), |(size, name)| format!("{}{name}", milliseconds / size))
 }
 
+/// Returns a duration, or -1 for "off", as SHOW prints it. Fails with 22023 for another value.
+pub(super) fn duration_or_off(name: &str, value: &str) -> SqlResult<String> {
+    match value.trim() {
+        "-1" => Ok("-1".to_owned()),
+        _ => duration(value).map(shown_duration).ok_or_else(|| invalid(name, value)),
+    }
+}
+
 /// Parses a timeout setting. 0 means no timeout, and gives `None`.
 pub(super) fn timeout(value: &str) -> Option<Duration> {
     duration(value).filter(|milliseconds| *milliseconds > 0).map(Duration::from_millis)
-}
-
-/// Parses a duration such as `250`, `250ms`, `2s`, `1min`, `1h` or `1d` into milliseconds.
-pub(super) fn duration(value: &str) -> Option<u64> {
-    let value = value.trim();
-    let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
-    let number = digits.trim_end().parse::<f64>().ok().filter(|number| *number >= 0.0)?;
-    let unit = match &value[digits.len()..] {
-        "us" => 0.001,
-        "" | "ms" => 1.0,
-        "s" => 1000.0,
-        "min" => 60_000.0,
-        "h" => 3_600_000.0,
-        "d" => 86_400_000.0,
-        _ => return None,
-    };
-    Some((number * unit).round_ties_even()).filter(|ms| *ms <= f64::from(i32::MAX)).map(|ms| ms as u64)
 }

@@ -138,6 +138,7 @@ const ROWS: &[Row] = &[
     row("lc_ctype", "C.UTF-8", Kind::Fixed, false),
     row("lc_messages", "C", Kind::Free, false),
     row("max_connections", "100", Kind::Fixed, false),
+    row("max_wal_senders", "100", Kind::Fixed, false),
     row("superuser_reserved_connections", "3", Kind::Fixed, false),
     row("port", "5432", Kind::Fixed, false),
     row("ssl", "off", Kind::Fixed, false),
@@ -177,6 +178,7 @@ const ROWS: &[Row] = &[
     row("log_parameter_max_length", "-1", Kind::BytesOrUnlimited, false),
     row("log_statement", "none", Kind::OneOf(&["none", "ddl", "mod", "all"]), false),
     row(TRACE_SAMPLE_RATE, "0", Kind::Fraction, false),
+    row(crate::replication_slots::KEEP_TIME, crate::replication_slots::DEFAULT_KEEP_TIME, Kind::Fixed, false),
 ];
 
 /// The settings in [`ROWS`] that are accepted but have no effect. The module `ignored_settings` lists more of them.
@@ -637,7 +639,9 @@ impl Settings {
                 let value = self.checked(&ROWS[at], value)?;
                 Ok(self.store(at, value))
             }
-            SettingSlot::Custom(key) if let Some(value) = pg::extensions::vector_index::checked_setting(&key, value) => {
+            SettingSlot::Custom(key)
+                if let Some(value) = pg::extensions::vector_index::checked_setting(&key, value) =>
+            {
                 self.store_custom(key, name, value?);
                 Ok(None)
             }

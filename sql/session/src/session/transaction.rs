@@ -602,6 +602,7 @@ impl Session {
         if !self.transaction.active_queries.is_empty() {
             return;
         }
+        self.backend.end_temporary_slots();
         let (State::Open(open), Some(modes)) = (&self.transaction.state, self.transaction.modes()) else { return };
         let explicit = open.explicit;
         match std::mem::replace(&mut self.transaction.state, State::Idle) {

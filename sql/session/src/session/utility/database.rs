@@ -47,7 +47,10 @@ impl UtilityStatement for DatabaseStatement {
                         .await
                         .map(|()| RunningStatement::done(tag));
                 }
-                DatabaseStatement::Drop { name, force, .. } => session.leave_database(name, *force).await?,
+                DatabaseStatement::Drop { name, force, .. } => {
+                    session.check_no_active_slots(name).await?;
+                    session.leave_database(name, *force).await?;
+                }
                 DatabaseStatement::Rename { name, .. } => session.leave_database(name, false).await?,
                 DatabaseStatement::Alter { .. }
                 | DatabaseStatement::RefreshVersion { .. }

@@ -158,6 +158,10 @@ fn system_value(name: &str, value: Option<&str>) -> SqlResult<Option<String>> {
         return Err(SqlError::unsupported(format!("ALTER SYSTEM for \"{name}\"")).with_hint(hint));
     }
     let Some(value) = value else { return Ok(None) };
+    // No session can set this one, so `Settings` would refuse it.
+    if name == crate::replication_slots::KEEP_TIME {
+        return super::setting_values::duration_or_off(name, value).map(Some);
+    }
     let mut settings = Settings::default();
     settings.set(name, value)?;
     Ok(Some(settings.show(name)?.to_owned()))
