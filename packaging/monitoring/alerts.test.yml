@@ -282,3 +282,55 @@ tests:
             exp_annotations:
               summary: All nodes have run a newer release for a day, and the upgrade is not finalized.
               description: Run flaredb ctl cluster finalize-upgrade. After that, the upgrade cannot be undone.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_replication_slots{job="flaredb",instance="a",state="lost"}', values: 1x60}
+    alert_rule_test:
+      - {alertname: FlareDBReplicationSlotLost, eval_time: 1m}
+      - alertname: FlareDBReplicationSlotLost
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: flaredb, severity: warning}
+            exp_annotations:
+              summary: A replication slot is lost.
+              description: Find it in pg_replication_slots. Its consumer needs a new slot and a new copy of the tables.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_replication_slot_lag_seconds{job="flaredb",instance="a",slot="s"}', values: 4000x60}
+    alert_rule_test:
+      - {alertname: FlareDBReplicationSlotBehind, eval_time: 9m}
+      - alertname: FlareDBReplicationSlotBehind
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: flaredb, slot: s, severity: warning}
+            exp_annotations:
+              summary: A replication slot is over an hour behind.
+              description: It holds garbage collection back. Start its consumer, or drop the slot.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_subscriptions{job="flaredb",instance="a",state="failing"}', values: 1x60}
+    alert_rule_test:
+      - {alertname: FlareDBSubscriptionFailing, eval_time: 4m}
+      - alertname: FlareDBSubscriptionFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: flaredb, severity: warning}
+            exp_annotations:
+              summary: A subscription is stopped by an error.
+              description: The page Replication of the console shows the error.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_backup_failing{job="flaredb",instance="a"}', values: 1x60}
+    alert_rule_test:
+      - {alertname: FlareDBBackupsFailing, eval_time: 9m}
+      - alertname: FlareDBBackupsFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: flaredb, severity: warning}
+            exp_annotations:
+              summary: Scheduled backups fail or are behind.
+              description: Recent changes cannot be restored. The page Replication of the console shows the error.

@@ -130,6 +130,38 @@ groups:
           summary: "{{ $labels.instance }} keeps finding deadlocks."
           description: Make transactions lock rows in the same order.
 
+      - alert: FlareDBReplicationSlotLost
+        expr: max by (job) (flaredb_replication_slots{state="lost"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "A replication slot is lost."
+          description: Find it in pg_replication_slots. Its consumer needs a new slot and a new copy of the tables.
+
+      - alert: FlareDBReplicationSlotBehind
+        expr: max by (job, slot) (flaredb_replication_slot_lag_seconds) > 3600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A replication slot is over an hour behind."
+          description: It holds garbage collection back. Start its consumer, or drop the slot.
+
+      - alert: FlareDBSubscriptionFailing
+        expr: max by (job) (flaredb_subscriptions{state="failing"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A subscription is stopped by an error."
+          description: The page Replication of the console shows the error.
+
+      - alert: FlareDBBackupsFailing
+        expr: max by (job) (flaredb_backup_failing) > 0 or max by (job) (flaredb_backup_lag_seconds) > 900
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Scheduled backups fail or are behind."
+          description: Recent changes cannot be restored. The page Replication of the console shows the error.
+
       - alert: FlareDBCertificateExpiring
         expr: flaredb_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         for: 10m

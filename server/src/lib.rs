@@ -41,5 +41,6 @@ pub mod metrics;
 pub mod pgwire;
 pub mod preauth_limit;
 pub mod process;
+pub mod replication_status;
 pub mod rpc;
 pub mod telemetry;

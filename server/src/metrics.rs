@@ -5,14 +5,30 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use prometheus::{Counter, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder, core::Collector};
+use prometheus::{Counter, GaugeVec, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder, core::Collector};
 use proto::wire::StoreState;
+use web_console::replication::{ReplicationStatus, SLOT_STATES, SUBSCRIPTION_STATES};
 
-use crate::{memory, process::Server};
+use crate::{memory, process::Server, replication_status};
 
-/// Renders all metrics of a node.
-pub fn exposition(server: &Server) -> String {
+/// Renders the metrics of a node. PD's node adds those of the cluster's replication and backups, if it can read them.
+pub async fn scrape(server: &Server) -> String {
     let look = Scrape::default();
+    if let Some(gateway) = server.sql_listener.gateway.get().filter(|_| server.node.pd_counts().is_some()) {
+        match replication_status::fetch(gateway).await {
+            Ok(status) => replication(&look, &status),
+            Err(error) => tracing::debug!(%error, "the metrics of replication are left out"),
+        }
+    }
+    render(look, server)
+}
+
+/// Renders the metrics that a node has without asking others.
+pub fn exposition(server: &Server) -> String {
+    render(Scrape::default(), server)
+}
+
+fn render(look: Scrape, server: &Server) -> String {
     process(&look, server);
     statements(&look, server);
     storage(&look, server);
@@ -147,6 +163,28 @@ fn pd(look: &Scrape, counts: &pd::Counts) {
     look.counter("pd_timestamps_total", "Timestamps handed out.", counts.timestamps);
 }
 
+fn replication(look: &Scrape, status: &ReplicationStatus) {
+    let ReplicationStatus { slots, subscriptions, backup } = status;
+    let counts = SLOT_STATES.map(|state| (vec![state], slots.iter().filter(|slot| slot.state == state).count() as u64));
+    look.gauges("replication_slots", "Replication slots by state.", &["state"], &counts);
+    let lags = slots.iter().map(|slot| (vec![&*slot.database, &*slot.name], slot.lag_seconds));
+    let help = "Age of the oldest change that a slot's consumer may not have confirmed.";
+    look.seconds("replication_slot_lag_seconds", help, &["database", "slot"], lags);
+    let count = |state: &str| subscriptions.iter().filter(|subscription| subscription.state == state).count() as u64;
+    let counts = SUBSCRIPTION_STATES.map(|state| (vec![state], count(state)));
+    look.gauges("subscriptions", "Subscriptions by state.", &["state"], &counts);
+    let lags = subscriptions.iter().map(|one| (vec![&*one.database, &*one.name], one.lag_seconds));
+    let help = "How far a subscription is behind its publisher.";
+    look.seconds("subscription_lag_seconds", help, &["database", "subscription"], lags);
+    let is_failing = backup.as_ref().is_some_and(|backup| backup.error.is_some());
+    look.gauge("backup_failing", "1 while scheduled backups or their change log fail.", is_failing.into());
+    let lags = backup.iter().map(|backup| (vec![], backup.lag_seconds));
+    look.seconds("backup_lag_seconds", "Age of the last time that can be restored.", &[], lags);
+    if let Some(time_ms) = backup.as_ref().and_then(|backup| backup.last_backup_ms) {
+        look.gauge("backup_last_timestamp_seconds", "The time of the newest scheduled backup.", time_ms / 1000);
+    }
+}
+
 fn verified(look: &Scrape, counts: &node::verify::periodic::VerifyCounts) {
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let values = [
@@ -199,6 +237,21 @@ impl Scrape {
     fn gauges(&self, name: &str, help: &str, labels: &[&str], values: &Values<'_>) {
         self.enter(IntGaugeVec::new(opts(name, help), labels), |gauges| {
             values.iter().for_each(|(of, n)| gauges.with_label_values(of).set(*n as i64));
+        });
+    }
+
+    /// Adds gauges of seconds. Those without a value are left out.
+    fn seconds<'a>(
+        &self,
+        name: &str,
+        help: &str,
+        labels: &[&str],
+        values: impl Iterator<Item = (Vec<&'a str>, Option<f64>)>,
+    ) {
+        self.enter(GaugeVec::new(opts(name, help), labels), |gauges| {
+            for (of, seconds) in values {
+                seconds.into_iter().for_each(|seconds| gauges.with_label_values(&of).set(seconds));
+            }
         });
     }
 

@@ -7,6 +7,7 @@ import { heatMapPage } from "./heat_map.js";
 import { jobsPage } from "./jobs.js";
 import { overviewPage } from "./overview.js";
 import { regionsPage } from "./regions.js";
+import { replicationPage } from "./replication.js";
 import { sessionsPage } from "./sessions.js";
 import { statementsPage } from "./statements.js";
 import { demoButton, storesPage } from "./stores.js";
@@ -20,6 +21,7 @@ const PAGES = {
   statements: ["Statements", statementsPage],
   sessions: ["Sessions", sessionsPage],
   jobs: ["Jobs", jobsPage],
+  replication: ["Replication", replicationPage],
   stores: ["Stores", storesPage],
 };
 const DEMO_POLL_MS = 1000;

@@ -26,6 +26,7 @@ const FILES: &[(&str, &str)] = files![
     "overview.js",
     "region_map.js",
     "regions.js",
+    "replication.js",
     "sessions.js",
     "statements.js",
     "stores.js",

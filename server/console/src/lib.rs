@@ -18,6 +18,7 @@ pub mod events;
 pub mod heat_map;
 pub mod history;
 pub mod logins;
+pub mod replication;
 pub mod security;
 
 /// The messages and gRPC stubs of `proto/samples.proto`.

@@ -103,6 +103,7 @@ pub fn router(server: &Server) -> Router<Arc<Server>> {
         .route("/api/sessions", get(queries::sessions))
         .route("/api/statements", get(queries::statements))
         .route("/api/jobs", get(queries::jobs))
+        .route("/api/replication", get(views::replication))
         .route("/api/plan", post(queries::plan))
         .route("/api/action", post(actions::run))
         .fallback(guard::asset)

@@ -27,7 +27,7 @@ use super::{
     reply::{ApiError, Reply, json, parameter},
     sampler, snapshots,
 };
-use crate::process::Server;
+use crate::{process::Server, replication_status};
 
 /// The maximum number of charts in one request.
 const CHARTS_MAX: usize = 8;
@@ -101,14 +101,22 @@ pub(super) async fn charts(State(server): State<Arc<Server>>, _: Viewer, uri: Ur
     json(&json!({ "window": window, "charts": charts }))
 }
 
+/// `GET /api/replication`: returns the replication slots, the subscriptions and the backup schedule.
+pub(super) async fn replication(viewer: Viewer) -> Reply {
+    json(&replication_status::fetch(&viewer.gateway).await?)
+}
+
 /// `GET /api/attention`: returns the cluster's current problems, the most urgent first.
 pub(super) async fn attention(State(server): State<Arc<Server>>, viewer: Viewer) -> Reply {
     let activity = match viewer.gateway.lease_age() {
         Some(_) => queries::activity(&server, &viewer).await.map_err(|error| error.message),
         None => Err("this node is cut off from PD".to_owned()),
     };
+    // Where SQL does not answer, that is already a finding.
+    let replication = if activity.is_ok() { replication_status::fetch(&viewer.gateway).await.ok() } else { None };
     let state = snapshots::current(&server).await;
     let mut findings = attention::findings(&state.latest, &server.console.history.lock(), activity);
+    findings.extend(replication.unwrap_or_default().findings());
     if state.error.is_some() {
         let text = "This node cannot reach PD: the cluster may have lost its quorum".to_owned();
         findings.insert(0, Finding { severity: Severity::Critical, text, page: "stores" });

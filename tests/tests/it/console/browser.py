@@ -151,6 +151,7 @@ def hostile_names(console, nodes, sql):
         "metrics": (".columns", "Free disk space"),
         "sessions": ("#sessions", MARKUP),
         "jobs": (".content", "No COPY"),
+        "replication": ("#slots", "no replication slot"),
         "stores": ("#stores", "Store 1"),
         "statements": ("#statements", MARKUP),
     }

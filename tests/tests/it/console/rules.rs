@@ -9,7 +9,7 @@ use tests::{
 
 use super::client::{Client, request};
 
-const READS: [&str; 9] = [
+const READS: [&str; 10] = [
     "/api/session",
     "/api/cluster",
     "/api/region?id=1",
@@ -19,6 +19,7 @@ const READS: [&str; 9] = [
     "/api/sessions",
     "/api/statements",
     "/api/jobs",
+    "/api/replication",
 ];
 
 /// One node, its HTTP address, and a session of `postgres`. The role `watcher` has `pg_monitor`, and the role `app` does not.

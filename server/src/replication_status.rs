@@ -1,0 +1,68 @@
+//! Collects the state of replication slots, subscriptions and scheduled backups for the console and the metrics.
+
+use std::{sync::Arc, time::Duration};
+
+use session::{Gateway, SqlError, SqlResult, replication_slots};
+use tokio::time::timeout;
+use web_console::replication::{BackupView, ReplicationStatus, SlotView, SubscriptionView};
+
+/// The time limit for collecting. It is well below Prometheus' usual limit for a scrape.
+const TIME_LIMIT: Duration = Duration::from_secs(4);
+
+/// Returns the state of the whole cluster. Fails with 57P03 if it cannot be read in time.
+pub async fn fetch(gateway: &Arc<Gateway>) -> SqlResult<ReplicationStatus> {
+    let status = async {
+        let (slots, subscriptions, backup) = tokio::try_join!(slots(gateway), subscriptions(gateway), backup(gateway))?;
+        SqlResult::Ok(ReplicationStatus { slots, subscriptions, backup })
+    };
+    timeout(TIME_LIMIT, status)
+        .await
+        .map_err(|_| SqlError::unavailable("the state of replication was not read in time"))?
+}
+
+async fn slots(gateway: &Arc<Gateway>) -> SqlResult<Vec<SlotView>> {
+    let slots = replication_slots::statuses(&gateway.config().client, &gateway.known_catalog()).await?;
+    let views = slots.into_iter().map(|slot| SlotView {
+        state: match (slot.is_lost, slot.active_pid) {
+            (true, _) => "lost",
+            (false, Some(_)) => "active",
+            (false, None) => "inactive",
+        },
+        pid: slot.active_pid,
+        lag_seconds: (!slot.is_lost).then_some(slot.lag.as_secs_f64()),
+        name: slot.name,
+        database: slot.database,
+    });
+    Ok(views.collect())
+}
+
+async fn subscriptions(gateway: &Arc<Gateway>) -> SqlResult<Vec<SubscriptionView>> {
+    let views = gateway.subscription_status().await?.into_iter().map(|subscription| SubscriptionView {
+        state: match (&subscription.error, subscription.enabled, subscription.tables_copying) {
+            (Some(_), ..) => "failing",
+            (None, false, _) => "disabled",
+            (None, true, 0) => "applying",
+            (None, true, _) => "copying",
+        },
+        tables_copying: subscription.tables_copying,
+        lag_seconds: subscription.lag.map(|lag| lag.as_secs_f64()),
+        name: subscription.name,
+        database: subscription.database,
+        error: subscription.error,
+    });
+    Ok(views.collect())
+}
+
+async fn backup(gateway: &Arc<Gateway>) -> SqlResult<Option<BackupView>> {
+    let Some(status) = gateway.backup_status().await? else { return Ok(None) };
+    let now_ms = gateway.config().client.timestamp().await?.physical_ms();
+    let restorable_ms = status.restorable.map(|(first, last)| (first.physical_ms(), last.physical_ms()));
+    Ok(Some(BackupView {
+        last_backup_ms: status.last_backup.map(|ts| ts.physical_ms()),
+        restorable_ms,
+        lag_seconds: restorable_ms
+            .map(|(_, last_ms)| Duration::from_millis(now_ms.saturating_sub(last_ms)).as_secs_f64()),
+        location: status.location,
+        error: status.error,
+    }))
+}
