@@ -32,6 +32,7 @@ mod replication;
 mod security;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod sessions;
+mod slots;
 mod stale_reads;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod survival;

@@ -8,10 +8,9 @@ use std::time::Duration;
 /// The fraction of statements that are traced, 0 to 1.
 pub(super) const TRACE_SAMPLE_RATE: &str = "flaredb.trace_sample_rate";
 
-/// The names of the logging and tracing settings.
+/// The settings that ALTER SYSTEM can change: those of logging and tracing, and the limits of replication.
 pub(super) const NAMES: &[&str] = &[
     "deadlock_timeout",
-    "wal_sender_timeout",
     "log_connections",
     "log_disconnections",
     "log_duration",
@@ -20,7 +19,9 @@ pub(super) const NAMES: &[&str] = &[
     "log_parameter_max_length",
     "log_replication_commands",
     "log_statement",
+    "wal_sender_timeout",
     TRACE_SAMPLE_RATE,
+    crate::replication_slots::KEEP_TIME,
 ];
 
 /// The values of `log_statement`. Each logs the statements of its own class and of the classes before it.
