@@ -18,11 +18,9 @@ mod incomparable;
 mod locator_keys;
 mod operator;
 pub mod plan_cache;
-mod quicksort;
 mod run;
-mod sorter;
 pub mod trigger;
 
-pub use operator::reversible::{Direction, forward_only};
 pub use operator::modify_table::check_replica_identities;
+pub use operator::reversible::{Direction, forward_only};
 pub use run::Executor;

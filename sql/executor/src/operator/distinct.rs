@@ -5,13 +5,12 @@
 
 use catalog::error::SqlResult;
 use planner::plan::Distinct;
-use table::spill::Reservation;
+use table::spill::{Reservation, Sorter};
 
 use crate::{
     execution::{Demand, Execution, Input, NodeRef, Operator},
     hash_table::KeyTable,
     incomparable::IncomparableKeys,
-    sorter::Sorter,
 };
 
 #[derive(Default)]
@@ -56,7 +55,7 @@ impl Operator for DistinctState {
             }
         }
         let Some(overflow) = &mut self.overflow else { return Ok(false) };
-        while let Some((key, row)) = overflow.next()? {
+        while let Some((key, row)) = overflow.read()? {
             execution.tick()?;
             if starts_group(&mut self.last_key, key) {
                 return execution.deserialize(&node.header.output, row).map(|()| true);

@@ -9,12 +9,11 @@ use std::hash::{DefaultHasher, Hasher};
 use catalog::error::SqlResult;
 use pg::{Value, eval};
 use planner::plan::{ColumnId, HashJoin, JoinKey, JoinType, Scalar};
-use table::spill::{RecordCursor, RecordStore, Reservation};
+use table::spill::{RecordCursor, RecordStore, Reservation, pack, unpack};
 
 use crate::{
     execution::{Demand, Execution, Input, NodeRef, Operator, OuterValues},
     hash_table::KeyTable,
-    sorter::{pack, unpack},
 };
 
 /// The number of partitions of a spilled join. Each costs two files with their buffers.

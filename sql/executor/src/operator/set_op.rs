@@ -5,12 +5,12 @@
 
 use catalog::error::SqlResult;
 use planner::plan::SetOp;
+use table::spill::Sorter;
 
 use crate::{
     execution::{Demand, Execution, Input, NodeRef, Operator},
     incomparable::IncomparableKeys,
     operator::distinct::starts_group,
-    sorter::Sorter,
 };
 
 /// Tags appended to the sort key, so that right rows sort before equal left rows.
@@ -52,7 +52,7 @@ impl Operator for SetOpState {
 
     fn next(&mut self, node: NodeRef<SetOp>, execution: &mut Execution) -> SqlResult<bool> {
         let Some(sorter) = &mut self.sorter else { return Ok(false) };
-        while let Some(([key @ .., side], row)) = sorter.next()? {
+        while let Some(([key @ .., side], row)) = sorter.read()? {
             execution.tick()?;
             if starts_group(&mut self.last_key, key) {
                 (self.left_rows, self.right_rows) = (0, 0);

@@ -5,11 +5,11 @@ use std::cmp::Ordering;
 use catalog::error::SqlResult;
 use pg::Value;
 use planner::plan::{Sort, SortKey};
+use table::spill::Sorter;
 
 use crate::{
     execution::{Demand, Execution, Input, NodeRef, Operator},
     incomparable::IncomparableKeys,
-    sorter::Sorter,
 };
 
 /// The minimum number of rows in a batch of an incremental sort. Small groups are sorted together, because each batch
@@ -38,7 +38,7 @@ impl Operator for SortState {
 
     fn next(&mut self, node: NodeRef<Sort>, execution: &mut Execution) -> SqlResult<bool> {
         while let Some(sorter) = &mut self.sorter {
-            if let Some((_, row)) = sorter.next()? {
+            if let Some((_, row)) = sorter.read()? {
                 self.bound = self.bound.map(|rows| rows.saturating_sub(1));
                 return execution.deserialize(&node.header.output, row).map(|()| true);
             }

@@ -2,16 +2,19 @@
 //!
 //! ```text
 //!   SpillSpace ── reservation ──► Reservation      an operator's share of the one pool
-//!       └──────── file ─────────► SpillFile ◄───── RecordStore ◄── RowStore
+//!       └──────── file ─────────► SpillFile ◄───── RecordStore ◄── RowStore, Sorter
 //! ```
 //!
 //! Files are created through a driver, so that the simulator can spill without a disk.
 
 mod driver;
+mod quicksort;
 mod records;
 mod rows;
+mod sorter;
 mod space;
 
 pub use records::{RecordCursor, RecordStore};
 pub use rows::RowStore;
+pub use sorter::{Sorter, pack, unpack};
 pub use space::{Reservation, SpillFile, SpillSpace};

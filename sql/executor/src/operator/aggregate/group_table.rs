@@ -4,14 +4,13 @@
 
 use catalog::error::SqlResult;
 use planner::plan::{Aggregate, SortKey};
-use table::spill::{Reservation, SpillSpace};
+use table::spill::{Reservation, Sorter, SpillSpace};
 
 use super::groups::{Groups, InputRow};
 use crate::{
     execution::{Execution, NodeRef},
     hash_table::KeyTable,
     incomparable::IncomparableKeys,
-    sorter::Sorter,
 };
 
 pub(super) struct GroupTable {

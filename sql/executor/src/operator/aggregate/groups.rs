@@ -11,12 +11,12 @@ use pg::{
     eval::value_bytes,
 };
 use planner::plan::{Aggregate, ColumnId};
+use table::spill::Sorter;
 
 use crate::{
     execution::{Execution, NodeRef},
     incomparable::IncomparableKeys,
     operator::distinct::starts_group,
-    sorter::Sorter,
 };
 
 /// The assumed average heap usage of a fixed-size accumulator, in bytes.
@@ -195,7 +195,7 @@ impl Groups {
                 let (mut last_key, mut input) = (None, AggregateInput::default());
                 for _ in 0..*waiting {
                     execution.tick()?;
-                    let (key, mut bytes) = sorter.next()?.ok_or_else(|| SqlError::internal("a sort has lost a row"))?;
+                    let (key, mut bytes) = sorter.read()?.ok_or_else(|| SqlError::internal("a sort has lost a row"))?;
                     if !function.is_distinct || starts_group(&mut last_key, key) {
                         input.deserialize(function, &mut bytes)?;
                         function.advance(accumulator, function.values(&input, &[]).unwrap_or_default(), runtime)?;

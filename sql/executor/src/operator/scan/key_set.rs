@@ -11,13 +11,11 @@ use planner::plan::{KeySpans, Scan, Spans};
 use table::{
     codec::{IndexCodec, TableCodec, locator::Locator},
     read::cursor::{FIRST_BATCH_ROWS, IndexCursor, IndexRead, Step},
+    spill::Sorter,
 };
 
 use super::{count_scan, cursor_of, txn_of};
-use crate::{
-    execution::{Execution, NodeRef},
-    sorter::Sorter,
-};
+use crate::execution::{Execution, NodeRef};
 
 /// An index intersection starts from an input that matches few rows. To find one, it reads each input up to the first
 /// of these key counts, then up to the second, and so on, until an input ends early.
@@ -56,7 +54,7 @@ impl RowKeys {
     pub(super) fn next_cursor(&mut self) -> SqlResult<Option<IndexCursor>> {
         let mut keys = Vec::new();
         while !self.has_ended && keys.len() < CURSOR_KEYS {
-            match self.sorter.next()? {
+            match self.sorter.read()? {
                 Some((key, _)) if *key == *self.last => {}
                 Some((key, _)) => {
                     self.last = Bytes::copy_from_slice(key);
@@ -117,7 +115,7 @@ fn visit_repeated(
     let mut sorter = Sorter::new(&execution.state.spill, None);
     visit(node, part, execution, &mut |key| sorter.push(key, |_| {}).map(|()| true))?;
     let (mut last, mut seen) = (Vec::new(), 0);
-    while let Some((key, _)) = sorter.next()? {
+    while let Some((key, _)) = sorter.read()? {
         execution.tick()?;
         if *key != *last {
             key.clone_into(&mut last);

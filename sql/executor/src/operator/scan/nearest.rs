@@ -22,14 +22,12 @@ use table::{
     codec::vector::vector_in,
     dead_rows::{RowCorrections, dead_key},
     read::cursor::IndexCursor,
+    spill::Sorter,
     write::Target,
 };
 
 use super::txn_of;
-use crate::{
-    execution::{Demand, Execution, NodeRef},
-    sorter::Sorter,
-};
+use crate::execution::{Demand, Execution, NodeRef};
 
 /// The factor by which each round asks for more entries than the one before.
 const GROWTH: usize = 4;
@@ -151,7 +149,7 @@ impl NearestRows {
                     // A corrected row needs a cursor of its own, so rows are then taken one by one.
                     let most = if self.corrections.is_empty() { CURSOR_KEYS } else { 1 };
                     while self.batch.len() < most {
-                        let record = sorter.next()?.and_then(|(key, row)| Some((key.split_first_chunk::<8>()?, row)));
+                        let record = sorter.read()?.and_then(|(key, row)| Some((key.split_first_chunk::<8>()?, row)));
                         let Some(((distance, key), row)) = record else { break };
                         let key = Bytes::copy_from_slice(key);
                         self.batch.push_back((Distance(u64::from_be_bytes(*distance)), key.clone()));

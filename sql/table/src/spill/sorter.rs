@@ -9,7 +9,8 @@ use std::{
 };
 
 use catalog::error::{SqlError, SqlResult};
-use table::spill::{RecordCursor, RecordStore, Reservation, SpillSpace};
+
+use super::{RecordCursor, RecordStore, Reservation, SpillSpace, quicksort};
 
 /// The number of runs merged at once. Each needs an open file and a buffer.
 const MERGE_ORDER: usize = 32;
@@ -28,8 +29,8 @@ struct Entry {
     end: usize,
 }
 
-/// An external merge sort. Add records with [`Sorter::push`], then read them in key order with [`Sorter::next`].
-pub(crate) struct Sorter {
+/// An external merge sort. Add records with [`Sorter::push`], then read them in key order with [`Sorter::read`].
+pub struct Sorter {
     space: SpillSpace,
     reservation: Reservation,
     /// The records in memory, one after another. Each is a key length, a key and a payload; see [`pack`].
@@ -89,7 +90,7 @@ impl Sorter {
     /// SQL leaves the order of equal keys open, but applications' test suites often depend on it.
     pub fn order_ties_as_postgres(&mut self) {
         if self.bound.is_none() && self.runs.is_empty() && self.entries.len() <= QUICKSORT_RECORDS {
-            crate::quicksort::sort(&mut self.entries, &|left, right| compare_keys(&self.buffer, left, right));
+            quicksort::sort(&mut self.entries, &|left, right| compare_keys(&self.buffer, left, right));
             self.position = Some(0);
         }
     }
@@ -100,7 +101,7 @@ impl Sorter {
     }
 
     /// Returns the key and payload of the next record in key order. No records may be pushed after the first call.
-    pub fn next(&mut self) -> SqlResult<Option<(&[u8], &[u8])>> {
+    pub fn read(&mut self) -> SqlResult<Option<(&[u8], &[u8])>> {
         if self.position.is_none() && self.runs.is_empty() {
             self.sort();
         } else if self.position.is_none() {
@@ -165,13 +166,15 @@ fn compare_keys(buffer: &[u8], left: &Entry, right: &Entry) -> Ordering {
 }
 
 /// Appends the head of a record: the key's length, then the key. The caller appends the payload.
-pub(crate) fn pack(key: &[u8], record: &mut Vec<u8>) {
+#[inline]
+pub fn pack(key: &[u8], record: &mut Vec<u8>) {
     record.extend_from_slice(&(key.len() as u32).to_le_bytes());
     record.extend_from_slice(key);
 }
 
 /// The key and the payload of a record.
-pub(crate) fn unpack(record: &[u8]) -> SqlResult<(&[u8], &[u8])> {
+#[inline]
+pub fn unpack(record: &[u8]) -> SqlResult<(&[u8], &[u8])> {
     record
         .split_first_chunk()
         .and_then(|(length, rest)| rest.split_at_checked(u32::from_le_bytes(*length) as usize))
@@ -244,9 +247,9 @@ mod tests {
             }
             records.sort();
             for (key, payload) in records.iter().take(bound.unwrap_or(usize::MAX)) {
-                prop_assert_eq!(sorter.next().unwrap(), Some((&key[..], &payload[..])));
+                prop_assert_eq!(sorter.read().unwrap(), Some((&key[..], &payload[..])));
             }
-            prop_assert!(bound.is_some() || sorter.next().unwrap().is_none());
+            prop_assert!(bound.is_some() || sorter.read().unwrap().is_none());
         }
     }
 }

@@ -10,7 +10,7 @@ const INSERTION_ITEMS: usize = 7;
 const MEDIAN_OF_THREE_ITEMS: usize = 40;
 
 /// Sorts `items` as PostgreSQL's quicksort would. `compare` must be a total order.
-pub(crate) fn sort<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) {
+pub(super) fn sort<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) {
     if items.len() < INSERTION_ITEMS {
         items.sort_by(compare);
     } else if !items.is_sorted_by(|left, right| compare(left, right).is_le()) {
