@@ -33,6 +33,12 @@ impl TableDescriptor {
         self.annotation(AnnotationKind::ReplicaIdentity, WHOLE) == Some("f")
     }
 
+    /// Returns `pg_class.relreplident`: `d` (default), `n` (nothing), `f` (full) or `i` (index).
+    pub fn replica_identity_letter(&self) -> &str {
+        self.annotation(AnnotationKind::ReplicaIdentity, WHOLE)
+            .map_or("d", |own| if own.len() == 1 { own } else { "i" })
+    }
+
     /// Returns the oid of the index that identifies rows to subscribers, and the positions of its key columns.
     pub fn replica_identity_index(&self) -> Option<(u32, Vec<usize>)> {
         let primary = self.primary_key.as_ref().map(|_| (oids::primary_index(self), self.key.clone()));

@@ -13,7 +13,7 @@ use crate::{
     object::Object,
     types::{
         PgType, TypeRow,
-        cache::{DatabaseTypes, ENTRIES, Entry, RowType, SESSION, Version, of_database, read_visible},
+        cache::{DatabaseTypes, ENTRIES, Entry, RowType, SESSION, SessionTypes, Version, of_database, read_visible},
     },
 };
 
@@ -48,6 +48,28 @@ pub fn learn_with_row_type(catalog: &CatalogSnapshot, table: Option<u32>) {
     if let Some(session) = session {
         let is_committed = database.committed.load_full().is_some_and(|known| Arc::ptr_eq(&known, &version));
         session.uncommitted.store((!is_committed).then_some(version));
+    }
+}
+
+/// The user-defined types of an earlier catalog, for decoding the rows that were written under it. No session sees them.
+#[derive(Clone)]
+pub struct PastTypes(Arc<SessionTypes>);
+
+impl PastTypes {
+    /// Loads the types of a database's `catalog`. Reuses the committed types or those of `earlier` if they are the same.
+    pub fn new(catalog: &CatalogSnapshot, earlier: Option<&PastTypes>) -> Self {
+        let (database, tables) = (of_database(catalog.searched().database), row_type_tables(catalog));
+        let known = [earlier.and_then(|earlier| earlier.0.uncommitted.load_full()), database.committed.load_full()];
+        let version = match known.iter().flatten().find(|known| known.matches(catalog, &tables)) {
+            Some(same) => Arc::clone(same),
+            None => Arc::new(Version::new(catalog, &tables, known.iter().flatten().next().map(Arc::as_ref))),
+        };
+        PastTypes(Arc::new(SessionTypes::new(database, Some(version))))
+    }
+
+    /// Runs `work` so that it sees these types in place of the session's.
+    pub fn scope<T>(&self, work: impl FnOnce() -> T) -> T {
+        SESSION.sync_scope(Arc::clone(&self.0), work)
     }
 }
 

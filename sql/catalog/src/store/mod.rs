@@ -29,6 +29,7 @@
 
 pub mod garbage;
 pub mod journal;
+pub mod past;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kv::{Client, CommitOptions, CommitTsFloor, OnLocked, RowLock, RowLockMode, Txn};

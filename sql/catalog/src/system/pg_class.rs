@@ -215,11 +215,8 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
             options: Some(&*options).filter(|all| !all.is_empty()),
         },
     );
-    let identity = table
-        .annotation(AnnotationKind::ReplicaIdentity, WHOLE)
-        .map_or("d", |said| if said.len() == 1 { said } else { "i" });
     rows.amend(&[
-        ("relreplident", text(identity)),
+        ("relreplident", text(table.replica_identity_letter())),
         ("relfilenode", oid(if partitioned { 0 } else { oids::of(table.storage_id) })),
     ]);
     if let Some(toast) = ToastTable::of(table) {

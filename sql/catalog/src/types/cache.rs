@@ -52,6 +52,12 @@ pub(crate) struct SessionTypes {
     new_labels: RwLock<Vec<u32>>,
 }
 
+impl SessionTypes {
+    pub fn new(database: Arc<DatabaseTypes>, uncommitted: Option<Arc<Version>>) -> Self {
+        SessionTypes { database, uncommitted: ArcSwapOption::new(uncommitted), new_labels: RwLock::default() }
+    }
+}
+
 pub(crate) static DATABASES: RwLock<BTreeMap<u32, Arc<DatabaseTypes>>> = RwLock::new(BTreeMap::new());
 /// The most recently loaded entry for each object id.
 pub(crate) static ENTRIES: RwLock<BTreeMap<u32, Arc<Entry>>> = RwLock::new(BTreeMap::new());
@@ -66,8 +72,7 @@ pub(crate) fn of_database(id: u32) -> Arc<DatabaseTypes> {
 
 /// Runs the future `session` so that it sees the user-defined types of `database`, through a task-local variable.
 pub fn in_session<F: Future>(database: u32, session: F) -> impl Future<Output = F::Output> {
-    let (uncommitted, new_labels) = (ArcSwapOption::empty(), RwLock::default());
-    SESSION.scope(Arc::new(SessionTypes { database: of_database(database), uncommitted, new_labels }), session)
+    SESSION.scope(Arc::new(SessionTypes::new(of_database(database), None)), session)
 }
 
 /// Records that the current session has added the enum label with this oid. It cannot be used until the commit.

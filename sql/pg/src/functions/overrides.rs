@@ -167,6 +167,11 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (super::catalog_keys::OID, Implementation::Set(|_| Ok(super::catalog_keys::rows()))),
     (3082, Implementation::Set(|_| Ok(extensions::available()))),
     (nested_domains::CHECK_FUNCTION, Implementation::Called(nested_domains::check)),
+    // `pg_logical_slot_get_changes`, `pg_logical_slot_peek_changes` and their binary forms.
+    (3782, Implementation::SessionRecords),
+    (3783, Implementation::SessionRecords),
+    (3784, Implementation::SessionRecords),
+    (3785, Implementation::SessionRecords),
     (3035, Implementation::SessionSet(super::host::listening_channels)),
     // `pg_jit_available` and `pg_current_logfile`: FlareDB compiles no expressions, and logs to standard error.
     (315, Implementation::Called(|_, _| Ok(Value::Bool(false)))),

@@ -79,6 +79,7 @@ mod query_portal;
 mod read_ahead;
 mod record_functions;
 mod regions;
+pub mod replication;
 mod revalidate;
 mod run;
 mod savepoint;

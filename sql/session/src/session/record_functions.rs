@@ -37,6 +37,7 @@ impl SessionHost<'_> {
             }
             "pg_event_trigger_ddl_commands" => self.session.borrow().executed_commands(name),
             "pg_event_trigger_dropped_objects" => self.session.borrow().dropped_objects(name),
+            _ if name.starts_with("pg_logical_slot_") => self.slot_changes(name, arguments),
             _ => Err(SqlError::unsupported(format!("the function {name}"))),
         }
     }

@@ -204,7 +204,7 @@ fn module_arrows(name: &str) -> BTreeMap<String, BTreeSet<String>> {
 #[test]
 fn modules_of_the_sql_crates_import_downwards() {
     assert!(module_arrows("executor")["operator"].contains("execution"));
-    let crates = ["plpgsql", "pg", "catalog", "table", "planner", "executor", "columnar", "session"];
+    let crates = ["plpgsql", "pg", "catalog", "table", "planner", "executor", "columnar", "replication", "session"];
     let finding = |name| Some(format!("{name}: {}", circle(&module_arrows(name))?.join(" → ")));
     none("circles between modules", crates.into_iter().filter_map(finding).collect());
 }

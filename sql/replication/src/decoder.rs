@@ -1,0 +1,169 @@
+//! Drives the decoding: reads step after step, and gives each transaction its positions and its catalog.
+
+use std::time::Duration;
+
+use catalog::error::SqlResult;
+use kv::{Client, Clock};
+use proto::Timestamp;
+
+use crate::{
+    changes::{Assembler, Event},
+    lsn::{Lsn, PositionCounter, end_before},
+    options::OutputOptions,
+    pgoutput::{Encoder, Output},
+    sorted_writes::SortedWrite,
+    step::{ChangeSource, FeedCursor, Step},
+    values::OutputSettings,
+};
+
+/// The most writes that one call of [`Decoder::next`] decodes, so that its caller can soon attend to other things.
+const BATCH_WRITES: usize = 4096;
+/// A batch ends once its messages have this many bytes.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// Returns a timestamp above all finished commits that is the last one of its millisecond. A snapshot at it has exactly
+/// the commits before [`Lsn::at`] that timestamp. Waits until PD's time has left the millisecond.
+pub async fn closed_timestamp(client: &Client, clock: &dyn Clock) -> SqlResult<Timestamp> {
+    let closed = end_before(client.timestamp().await?.physical_ms() + 1);
+    loop {
+        clock.sleep(Duration::from_millis(1)).await;
+        if client.timestamp().await? > closed {
+            return Ok(closed);
+        }
+    }
+}
+
+/// Produces the messages of `pgoutput` for the commits of one database, in commit order.
+pub struct Decoder {
+    source: ChangeSource,
+    /// The positions of the commits that are sent.
+    wanted: std::ops::Range<Lsn>,
+    cursor: FeedCursor,
+    /// The step that is being decoded, and whether it reaches the present.
+    step: Option<(Step, bool)>,
+    positions: PositionCounter,
+    /// The state of the transaction that is being decoded; `None` between transactions.
+    transaction: Option<TransactionState>,
+    events: Vec<Event>,
+    encoder: Encoder,
+    is_caught_up: bool,
+}
+
+struct TransactionState {
+    assembler: Assembler,
+    is_wanted: bool,
+    /// Whether the encoder has a catalog with the transaction's uncommitted schema changes.
+    has_own_catalog: bool,
+}
+
+impl Decoder {
+    /// Creates a decoder for the commits at or after `start`. Fails with 72000 if garbage collection has passed `start`.
+    pub async fn new(
+        source: ChangeSource,
+        start: Lsn,
+        options: OutputOptions,
+        settings: OutputSettings,
+    ) -> SqlResult<Self> {
+        let present = end_before(source.client.timestamp().await?.physical_ms());
+        let cursor = FeedCursor::new(&source, start.restart_ts().min(present)).await?;
+        Ok(Decoder {
+            encoder: Encoder::new(options, settings, cursor.version.catalog.clone()),
+            source,
+            wanted: start..Lsn(u64::MAX),
+            cursor,
+            step: None,
+            positions: PositionCounter::default(),
+            transaction: None,
+            events: Vec::new(),
+            is_caught_up: false,
+        })
+    }
+
+    /// Leaves out the commits at or after `end`. Call it before [`Decoder::next`].
+    pub fn stop_at(&mut self, end: Lsn) {
+        self.wanted.end = end;
+    }
+
+    /// Returns true if the last batch has ended with all commits from before the decoder last looked for some.
+    pub fn is_caught_up(&self) -> bool {
+        self.is_caught_up
+    }
+
+    /// Returns the next batch, which may be empty. It ends with an [`Output::Position`] if the decoder has caught up.
+    /// Never waits for new commits.
+    ///
+    /// After an error or a cancellation, the decoder must be dropped. Fails with 42704 at a change from a time when one
+    /// of the publications did not exist, with 72000 if garbage collection has passed the decoder, and with the errors
+    /// of row filters and encodings.
+    pub async fn next(&mut self) -> SqlResult<Vec<Output>> {
+        self.is_caught_up = false;
+        let (mut step, reaches_present) = match self.step.take() {
+            Some(step) => step,
+            None => {
+                let present = end_before(self.source.client.timestamp().await?.physical_ms());
+                let until = present.min(self.wanted.end.last_ts_before()).max(self.cursor.since);
+                let step = Step::read(&self.source, &self.cursor, until, self.encoder.publications()).await?;
+                let reaches_present = step.until == until;
+                (step, reaches_present)
+            }
+        };
+        for _ in 0..BATCH_WRITES {
+            let until = step.until;
+            match step.writes.read()?.filter(|sorted| sorted.commit.commit_ts <= until) {
+                Some(sorted) => self.decode(sorted, &mut step)?,
+                None => return Ok(self.finish(step, reaches_present)),
+            }
+            if self.encoder.pending_bytes() >= BATCH_BYTES {
+                break;
+            }
+        }
+        self.step = Some((step, reaches_present));
+        Ok(self.encoder.take())
+    }
+
+    fn decode(&mut self, sorted: SortedWrite, step: &mut Step) -> SqlResult<()> {
+        let SortedWrite { commit, remaining, write } = sorted;
+        let transaction = match &mut self.transaction {
+            Some(transaction) => transaction,
+            none => {
+                if step.reach(commit, &mut self.cursor) {
+                    self.encoder.set_catalog(self.cursor.version.catalog.clone());
+                }
+                let positions = self.positions.assign(commit.commit_ts, remaining)?;
+                self.encoder.begin(commit, positions);
+                let is_wanted = self.wanted.contains(&positions.commit);
+                none.insert(TransactionState { assembler: Assembler::default(), is_wanted, has_own_catalog: false })
+            }
+        };
+        let is_last = remaining == 1;
+        if transaction.is_wanted {
+            transaction.assembler.push(write, &mut self.events)?;
+            if is_last {
+                transaction.assembler.finish(&mut self.events);
+            }
+        }
+        for event in self.events.drain(..) {
+            transaction.has_own_catalog |= matches!(event, Event::Definitions(_));
+            self.encoder.encode(event)?;
+        }
+        if is_last {
+            self.encoder.commit();
+            if transaction.has_own_catalog {
+                self.encoder.set_catalog(self.cursor.version.catalog.clone());
+            }
+            self.transaction = None;
+        }
+        Ok(())
+    }
+
+    /// Returns the last batch of a step.
+    fn finish(&mut self, step: Step, reaches_present: bool) -> Vec<Output> {
+        if step.finish(&mut self.cursor) {
+            self.encoder.set_catalog(self.cursor.version.catalog.clone());
+        }
+        self.is_caught_up = reaches_present;
+        let mut batch = self.encoder.take();
+        batch.push(Output::Position(Lsn::at(self.cursor.since).min(self.wanted.end)));
+        batch
+    }
+}

@@ -1,0 +1,111 @@
+//! The options of `pgoutput` (PostgreSQL manual, 55.5.1). Pure logic, without I/O.
+
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    oids,
+};
+
+/// The highest protocol version of PostgreSQL 15. Versions 2 and 3 only add messages that a publisher need not send.
+const MAX_PROTOCOL_VERSION: u32 = 3;
+const STREAMING_VERSION: u32 = 2;
+const TWO_PHASE_VERSION: u32 = 3;
+
+/// What a consumer asks of `pgoutput`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OutputOptions {
+    /// The names of the publications whose changes are sent. Never empty.
+    pub publications: Vec<String>,
+    /// Whether values are sent in their binary form.
+    pub binary: bool,
+    /// Whether the messages of `pg_logical_emit_message` are sent.
+    pub messages: bool,
+}
+
+fn invalid(message: impl Into<String>) -> SqlError {
+    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
+}
+
+impl OutputOptions {
+    /// Parses options given as names and values. `streaming` is accepted, but transactions are sent only once they have
+    /// committed. Fails as PostgreSQL does for an invalid option, and with 0A000 for `two_phase`.
+    pub fn parse(options: &[(String, Option<String>)]) -> SqlResult<Self> {
+        let (mut parsed, mut version, mut streaming, mut two_phase) = (OutputOptions::default(), 0, false, false);
+        for (at, (name, value)) in options.iter().enumerate() {
+            if options[..at].iter().any(|(earlier, _)| earlier == name) {
+                return Err(SqlError::syntax("conflicting or redundant options"));
+            }
+            let value = value.as_deref();
+            match name.as_str() {
+                "proto_version" => version = protocol_version(value.unwrap_or_default())?,
+                "publication_names" => parsed.publications = names(value.unwrap_or_default())?,
+                "binary" => parsed.binary = boolean(name, value)?,
+                "messages" => parsed.messages = boolean(name, value)?,
+                "streaming" => streaming = boolean(name, value)?,
+                "two_phase" => two_phase = boolean(name, value)?,
+                _ => return Err(SqlError::internal(format!("unrecognized pgoutput option: {name}"))),
+            }
+        }
+        if !(1..=MAX_PROTOCOL_VERSION).contains(&version) {
+            let bound =
+                if version == 0 { "1 or higher".to_owned() } else { format!("{MAX_PROTOCOL_VERSION} or lower") };
+            let message = format!("client sent proto_version={version} but we only support protocol {bound}");
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        if parsed.publications.is_empty() {
+            return Err(invalid("publication_names parameter missing"));
+        }
+        let features =
+            [(streaming, "streaming", STREAMING_VERSION), (two_phase, "two-phase commit", TWO_PHASE_VERSION)];
+        if let Some((_, feature, needed)) = features.into_iter().find(|(is_on, _, needed)| *is_on && version < *needed)
+        {
+            let message =
+                format!("requested proto_version={version} does not support {feature}, need {needed} or higher");
+            return Err(invalid(message));
+        }
+        if two_phase { Err(SqlError::unsupported("decoding of two-phase commits")) } else { Ok(parsed) }
+    }
+}
+
+fn protocol_version(text: &str) -> SqlResult<u32> {
+    let number: u64 = text.trim_start().parse().map_err(|_| invalid("invalid proto_version"))?;
+    number.try_into().map_err(|_| invalid(format!("proto_version \"{text}\" out of range")))
+}
+
+fn names(list: &str) -> SqlResult<Vec<String>> {
+    if !oids::is_list(list) {
+        return Err(SqlError::new(SqlState::INVALID_NAME, "invalid publication_names syntax"));
+    }
+    Ok(if list.trim().is_empty() { Vec::new() } else { oids::split_list(list) })
+}
+
+fn boolean(name: &str, value: Option<&str>) -> SqlResult<bool> {
+    match value.map(str::to_ascii_lowercase).as_deref() {
+        None | Some("true" | "on") => Ok(true),
+        Some("false" | "off") => Ok(false),
+        Some(_) => Err(SqlError::syntax(format!("{name} requires a Boolean value"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(options: &[(&str, Option<&str>)]) -> SqlResult<OutputOptions> {
+        let owned = options.iter().map(|(name, value)| ((*name).to_owned(), value.map(str::to_owned)));
+        OutputOptions::parse(&Vec::from_iter(owned))
+    }
+
+    #[test]
+    fn names_may_be_quoted_and_a_switch_needs_no_value() {
+        let parsed =
+            parse(&[("proto_version", Some("3")), ("publication_names", Some("\"A,b\", C")), ("binary", None)]);
+        let publications = vec!["A,b".to_owned(), "c".to_owned()];
+        assert_eq!(parsed.unwrap(), OutputOptions { publications, binary: true, messages: false });
+    }
+
+    #[test]
+    fn two_phase_is_refused() {
+        let parsed = parse(&[("proto_version", Some("3")), ("publication_names", Some("p")), ("two_phase", None)]);
+        assert_eq!(parsed.unwrap_err().sqlstate, SqlState::FEATURE_NOT_SUPPORTED);
+    }
+}

@@ -1,0 +1,316 @@
+//! What a consumer is sent of one table: under which name, which operations, columns and rows (PostgreSQL manual, 31.1
+//! to 31.4). Pure logic, without I/O.
+
+use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, Object, Table, TableDescriptor, analyzer_catalog,
+    error::{SqlError, SqlResult, SqlState},
+    name::PG_CATALOG,
+    oids,
+    properties::{Publication, PublishedTable},
+    publication::PublicationMembership,
+    types::{Datum, PgType},
+};
+use pg::Operation;
+use pg_walstream::{ColumnData, ColumnInfo, LogicalReplicationMessage as Message, TupleData};
+use table::{
+    codec::{TableCodec, row::StoredValue},
+    expression::{DEFAULT_SETTINGS, Expression},
+};
+
+use crate::{
+    changes::RowChange,
+    values::{OutputSettings, OutputType, ValueWriter, is_identical},
+};
+
+/// The lowest oid of a type that is announced by a Type message. Those below are the same in every PostgreSQL server.
+const FIRST_ANNOUNCED_TYPE: u32 = 10_000;
+const OPERATIONS: [Operation; 4] = [Operation::Insert, Operation::Update, Operation::Delete, Operation::Truncate];
+
+/// Looks up publications by name. Fails with 42704 if one does not exist.
+pub(crate) fn publications_named<'a>(
+    catalog: &'a CatalogSnapshot,
+    names: &[String],
+) -> SqlResult<Vec<(&'a Object, &'a Publication)>> {
+    let find = |name: &String| {
+        let missing = || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("publication \"{name}\" does not exist"));
+        catalog.publications().find(|(object, _)| object.name == *name).ok_or_else(missing)
+    };
+    names.iter().map(find).collect()
+}
+
+fn publishes(publication: &Publication, operation: Operation) -> bool {
+    match operation {
+        Operation::Insert => publication.insert,
+        Operation::Update => publication.update,
+        Operation::Delete => publication.delete,
+        Operation::Truncate => publication.truncate,
+    }
+}
+
+/// The Type and Relation messages that announce one version of a table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Announcement {
+    /// The table's id.
+    pub table: u32,
+    version: u64,
+    pub messages: Vec<Bytes>,
+}
+
+/// A column that is sent.
+struct SentColumn {
+    /// The column's position in the table that stores the rows.
+    at: usize,
+    of: OutputType,
+    is_identity: bool,
+}
+
+/// The columns by which a consumer finds the row that has changed.
+struct ReplicaIdentity {
+    /// Whether they are all columns. Every UPDATE then has an old row.
+    is_full: bool,
+    /// Their positions in the table that stores the rows; empty if the table has no replica identity.
+    columns: Vec<usize>,
+}
+
+impl ReplicaIdentity {
+    /// Returns the identity of `owner`, which is `table` or a partitioned ancestor of it.
+    fn of(owner: &TableDescriptor, table: &TableDescriptor) -> Self {
+        let is_full = owner.has_full_replica_identity();
+        let columns = match is_full {
+            true => owner.visible().map(|(at, _)| at).collect(),
+            false => owner.replica_identity_index().map(|(_, columns)| columns).unwrap_or_default(),
+        };
+        let columns = columns.into_iter().filter_map(|at| table.position(&owner.columns[at].name)).collect();
+        ReplicaIdentity { is_full, columns }
+    }
+
+    /// Returns the letter that precedes an old row.
+    fn letter(&self) -> char {
+        if self.is_full { 'O' } else { 'K' }
+    }
+}
+
+/// A table as the consumer's publications present it.
+pub(crate) struct Relation {
+    /// The oid under which changes are sent: the table's own, or that of a partitioned ancestor.
+    pub oid: u32,
+    /// What must precede the table's first change: the announcement of that ancestor, if any, and its own.
+    pub announcements: Vec<Announcement>,
+    /// Each operation that is sent, with its row filters. A row must pass one of them, if there are any.
+    operations: Vec<(Operation, Vec<Expression>)>,
+    codec: TableCodec,
+    columns: Vec<SentColumn>,
+    identity: ReplicaIdentity,
+    /// For each column of the table, whether the identity or a row filter needs it of an old row.
+    old_columns: Vec<bool>,
+}
+
+impl Relation {
+    /// Returns `None` if none of the publications called `names` includes the table. Fails with 42704 if one of them
+    /// does not exist, and with 0A000 if they have different column lists for the table.
+    pub fn new(
+        catalog: &CatalogSnapshot,
+        table: &Table,
+        names: &[String],
+        settings: &OutputSettings,
+    ) -> SqlResult<Option<Self>> {
+        let inclusions = inclusions(catalog, table, names)?;
+        let is_target = |ancestor: &&Table| inclusions.iter().any(|(_, own)| own.published_as.id == ancestor.id);
+        let Some(target) = catalog.upwards(table.id).filter(is_target).last() else { return Ok(None) };
+        // Only the publications that name the topmost table contribute column lists and row filters.
+        let deciding = inclusions.iter().filter(|(_, own)| own.published_as.id == target.id);
+        let deciding = Vec::from_iter(deciding.map(|(publication, own)| (*publication, own.listed)));
+        let (mut operations, mut old_columns) = (Vec::new(), vec![false; table.columns.len()]);
+        for operation in OPERATIONS {
+            if inclusions.iter().any(|(publication, _)| publishes(publication, operation)) {
+                operations.push((operation, row_filters(catalog, table, &deciding, operation)?));
+            }
+        }
+        // A consumer knows the identity of the table that the messages name, so a partition's own comes second.
+        let mut identity = ReplicaIdentity::of(target, table);
+        if identity.columns.is_empty() {
+            identity = ReplicaIdentity::of(table, table);
+        }
+        let filtered = operations.iter().flat_map(|(_, filters)| filters).flat_map(Expression::columns);
+        filtered.chain(identity.columns.iter().copied()).for_each(|at| old_columns[at] = true);
+        let has_rows = operations.iter().any(|(operation, _)| *operation != Operation::Truncate);
+        let listed = column_list(target, if has_rows { &deciding[..] } else { &[] })?;
+        let sent = |name: &&str| {
+            let at = table.place_of(name)?;
+            let of = output_type(catalog, &table.columns[at])?;
+            Ok(SentColumn { at, of, is_identity: identity.columns.contains(&at) })
+        };
+        let columns = listed.iter().map(sent).collect::<SqlResult<_>>()?;
+        let announced = [target].into_iter().chain(Some(table).filter(|table| table.id != target.id));
+        let announcements = announced.map(|own| announcement(catalog, own, &listed, settings));
+        let announcements = announcements.collect::<SqlResult<_>>()?;
+        let (oid, codec) = (oids::of(target.id), TableCodec::new(table));
+        Ok(Some(Relation { oid, announcements, operations, codec, columns, identity, old_columns }))
+    }
+
+    /// Returns true if a TRUNCATE of the table is sent. That of a partition which is published as its ancestor is not.
+    pub fn sends_truncate(&self) -> bool {
+        self.announcements.len() == 1 && self.filters(Operation::Truncate).is_some()
+    }
+
+    fn filters(&self, operation: Operation) -> Option<&[Expression]> {
+        self.operations.iter().find(|(own, _)| *own == operation).map(|(_, filters)| &filters[..])
+    }
+
+    /// Returns the message for a change of one of the table's rows; `None` if nothing is sent. An UPDATE becomes an
+    /// INSERT or a DELETE if only one of its rows passes the row filters.
+    pub fn message(&self, change: &RowChange, values: &mut ValueWriter) -> SqlResult<Option<Message>> {
+        let operation = match (&change.old, &change.new) {
+            (None, _) => Operation::Insert,
+            (_, None) => Operation::Delete,
+            _ => Operation::Update,
+        };
+        let Some(filters) = self.filters(operation) else { return Ok(None) };
+        let old = self.passing_row(change.old.as_ref(), Some(&self.old_columns), filters)?;
+        let new = self.passing_row(change.new.as_ref(), None, filters)?;
+        let (relation_id, identity) = (self.oid, &self.identity);
+        Ok(Some(match (old, new) {
+            (None, Some(new)) => Message::Insert { relation_id, tuple: self.tuple(&new, false, values)? },
+            (Some(old), Some(new)) => {
+                let has_old = identity.is_full || identity.columns.iter().any(|at| !is_identical(&old[*at], &new[*at]));
+                Message::Update {
+                    relation_id,
+                    old_tuple: if has_old { Some(self.tuple(&old, true, values)?) } else { None },
+                    new_tuple: self.tuple(&new, false, values)?,
+                    key_type: Some(identity.letter()),
+                }
+            }
+            (Some(old), None) if !identity.columns.is_empty() => {
+                Message::Delete { relation_id, old_tuple: self.tuple(&old, true, values)?, key_type: identity.letter() }
+            }
+            _ => return Ok(None),
+        }))
+    }
+
+    /// Decodes the `wanted` columns of a row. Returns `None` if there is no row, or it passes none of the filters.
+    fn passing_row(
+        &self,
+        stored: Option<&(Bytes, Bytes)>,
+        wanted: Option<&[bool]>,
+        filters: &[Expression],
+    ) -> SqlResult<Option<Vec<Datum>>> {
+        let Some((key, value)) = stored else { return Ok(None) };
+        let mut row = vec![Datum::Null; self.old_columns.len()];
+        self.codec.decode_into(key, StoredValue::Shared(value), wanted, &mut row)?;
+        for filter in filters {
+            if matches!(filter.eval(&row, &*DEFAULT_SETTINGS)?, Datum::Bool(true)) {
+                return Ok(Some(row));
+            }
+        }
+        Ok(filters.is_empty().then_some(row))
+    }
+
+    /// Returns the sent columns of a row. In an old row, those outside the identity are NULL.
+    fn tuple(&self, row: &[Datum], is_old: bool, values: &mut ValueWriter) -> SqlResult<TupleData> {
+        let mut tuple = TupleData { columns: Default::default() };
+        for column in &self.columns {
+            tuple.columns.push(match is_old && !column.is_identity {
+                true => ColumnData::null(),
+                false => values.column(&row[column.at], &column.of)?,
+            });
+        }
+        Ok(tuple)
+    }
+}
+
+/// Returns those of the publications called `names` that include the table, and how they do.
+fn inclusions<'a>(
+    catalog: &'a CatalogSnapshot,
+    table: &Table,
+    names: &[String],
+) -> SqlResult<Vec<(&'a Publication, PublicationMembership<'a>)>> {
+    let mut found = Vec::new();
+    for (object, publication) in publications_named(catalog, names)? {
+        let Some(mut membership) = catalog.inclusion(object, table.id) else { continue };
+        if catalog.lists_schema(object.id, &membership.published_as.schema) {
+            membership.listed = None;
+        }
+        if publication.via_root || table.family.partitioned_by.is_none() {
+            found.push((publication, membership));
+        }
+    }
+    Ok(found)
+}
+
+/// Compiles the row filters of an operation. There are none if some publication sends all rows.
+fn row_filters(
+    catalog: &CatalogSnapshot,
+    table: &Table,
+    publications: &[(&Publication, Option<&PublishedTable>)],
+    operation: Operation,
+) -> SqlResult<Vec<Expression>> {
+    let publishing =
+        publications.iter().filter(|(own, _)| operation != Operation::Truncate && publishes(own, operation));
+    let texts: Option<Vec<&str>> = publishing.map(|(_, listed)| (*listed)?.filter.as_deref()).collect();
+    texts.into_iter().flatten().map(|text| Expression::check(text, &catalog.saying(table, text))).collect()
+}
+
+/// Returns the names of the columns that are sent. Generated columns never are.
+fn column_list<'a>(
+    table: &'a Table,
+    publications: &[(&Publication, Option<&PublishedTable>)],
+) -> SqlResult<Vec<&'a str>> {
+    let names = |listed: Option<&PublishedTable>| {
+        let is_listed = |id: u32| listed.is_none_or(|own| own.columns.is_empty() || own.columns.contains(&id));
+        let columns = table.visible().filter(|(_, column)| column.generated.is_none() && is_listed(column.id));
+        Vec::from_iter(columns.map(|(_, column)| column.name.as_str()))
+    };
+    let first = names(publications.first().and_then(|(_, listed)| *listed));
+    if publications.iter().any(|(_, listed)| names(*listed) != first) {
+        let name = format!("{}.{}", table.schema, table.name);
+        let message = format!("cannot use different column lists for table \"{name}\" in different publications");
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    Ok(first)
+}
+
+fn output_type(catalog: &CatalogSnapshot, column: &ColumnDescriptor) -> SqlResult<OutputType> {
+    let base = column.column_type.pg_type.below_domains();
+    let names = base.is_named().then(|| analyzer_catalog::of(base.sql_name(), catalog)).transpose()?;
+    Ok(OutputType { column_type: column.column_type, names })
+}
+
+/// Returns the announcement of a table with the columns called `listed`.
+fn announcement(
+    catalog: &CatalogSnapshot,
+    table: &Table,
+    listed: &[&str],
+    settings: &OutputSettings,
+) -> SqlResult<Announcement> {
+    let (identity, mut messages, mut columns) = (ReplicaIdentity::of(table, table), Vec::new(), Vec::new());
+    for (at, column) in table.visible().filter(|(_, column)| listed.contains(&column.name.as_str())) {
+        let (pg_type, flags) = (column.column_type.pg_type, u8::from(identity.columns.contains(&at)));
+        if pg_type.oid() >= FIRST_ANNOUNCED_TYPE {
+            messages.push(type_message(catalog, pg_type, settings)?);
+        }
+        let name = settings.name(&column.name)?.to_owned();
+        columns.push(ColumnInfo::new(flags, name, pg_type.oid(), column.column_type.type_mod));
+    }
+    messages.push(Message::Relation {
+        relation_id: oids::of(table.id),
+        namespace: settings.name(&table.schema)?.into(),
+        relation_name: settings.name(&table.name)?.into(),
+        replica_identity: table.replica_identity_letter().as_bytes()[0],
+        columns,
+    });
+    let messages = messages.iter().map(|message| pg_walstream::encode_message_to_bytes(message, 1).freeze()).collect();
+    Ok(Announcement { table: table.id, version: table.version, messages })
+}
+
+/// Returns the Type message of a column's type. For a domain it has the name of the base type.
+fn type_message(catalog: &CatalogSnapshot, pg_type: PgType, settings: &OutputSettings) -> SqlResult<Message> {
+    let (base, _) = pg::types::below_domains(pg_type.oid(), -1);
+    let row = pg::types::row(base).ok_or_else(|| SqlError::internal(format!("type {base} is not in the catalog")))?;
+    let schema = match pg::oids::definer_of_type(base) {
+        Some(id) => catalog.object(id).map(|own| &*own.schema).or_else(|| Some(&*catalog.by_id(id)?.schema)),
+        None => oids::namespace_name(row.namespace),
+    };
+    let namespace = settings.name(schema.filter(|name| *name != PG_CATALOG).unwrap_or_default())?.to_owned();
+    Ok(Message::Type { type_id: pg_type.oid(), namespace, type_name: settings.name(row.name)?.to_owned() })
+}

@@ -1,0 +1,301 @@
+//! Reads one interval of time from the change feed: first its schema changes, then the writes to the tables that are
+//! published at each moment.
+//!
+//! All publications of the database count here, not only the reader's, so that positions are the same for all readers.
+//! An interval consists of whole milliseconds.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use catalog::{
+    CatalogSnapshot, Table, decoding_notes,
+    descriptor::PRIMARY_INDEX,
+    error::SqlResult,
+    store::{self, past},
+};
+use kv::{ChangeScan, Client, FeedOptions};
+use proto::{
+    KeyRange, Timestamp,
+    keyspace::{SQL_KEYSPACE, index_range},
+};
+use table::spill::SpillSpace;
+
+use crate::{
+    changes,
+    lsn::end_before,
+    relation::publications_named,
+    sorted_writes::{CommitId, WriteSorter},
+};
+
+/// The most milliseconds with schema changes, in any database, that one step covers.
+const MAX_SCHEMA_MILLISECONDS: usize = 1 << 14;
+/// A step ends once it has this many versions of the database's catalog, which it keeps in memory.
+const MAX_CATALOGS: usize = 256;
+/// Each time that a step has collected this many bytes of writes, it gives up about the later half of its interval. So
+/// its temporary files grow only with the logarithm of the backlog, or with the largest transaction. A smaller value
+/// would cost more scans of the tables.
+const SHORTENING_BYTES: usize = 1 << 30;
+
+/// Where a decoder reads changes.
+#[derive(Clone)]
+pub struct ChangeSource {
+    /// The client through which the stores are read.
+    pub client: Client,
+    /// The id of the database whose changes are read.
+    pub database: u32,
+    /// The memory and temporary files for sorting.
+    pub spill: SpillSpace,
+}
+
+/// One version of a database's catalog.
+pub(crate) struct CatalogVersion {
+    pub catalog: CatalogSnapshot,
+    /// The id of each table that has rows and is in some publication, by its storage id.
+    published: BTreeMap<u32, u32>,
+}
+
+impl CatalogVersion {
+    fn new(catalog: CatalogSnapshot) -> Arc<Self> {
+        let publications = Vec::from_iter(catalog.publications().map(|(object, _)| object));
+        let is_published = |table: &&Table| publications.iter().any(|own| catalog.inclusion(own, table.id).is_some());
+        let published = publishable(&catalog).filter(is_published).map(|table| (table.storage_id, table.id)).collect();
+        Arc::new(CatalogVersion { catalog, published })
+    }
+}
+
+fn publishable(catalog: &CatalogSnapshot) -> impl Iterator<Item = &Table> {
+    catalog.tables().filter(|table| table.is_publishable() && table.family.partitioned_by.is_none())
+}
+
+/// The place of a reader between two steps.
+pub(crate) struct FeedCursor {
+    /// All commits up to this timestamp have been read. It is the last one of a millisecond.
+    pub since: Timestamp,
+    /// The published tables at `since`.
+    pub version: Arc<CatalogVersion>,
+    /// A catalog at or before `since`. It may have changes of temporary tables that `version` lacks.
+    latest: CatalogSnapshot,
+}
+
+impl FeedCursor {
+    /// Loads the catalog at `since`. Fails with 72000 if garbage collection has passed that timestamp.
+    pub async fn new(source: &ChangeSource, since: Timestamp) -> SqlResult<Self> {
+        let latest = store::load_past(&source.client.begin_at(since)).await?.of_database(source.database);
+        Ok(FeedCursor { since, version: CatalogVersion::new(latest.clone()), latest })
+    }
+}
+
+/// The commits of one interval.
+pub(crate) struct Step {
+    /// The end of the interval, inclusive. `writes` may end with later commits, which are incomplete.
+    pub until: Timestamp,
+    pub writes: WriteSorter,
+    /// The schema changes that the reader has not reached yet, each with the catalog after it.
+    versions: VecDeque<(CommitId, Arc<CatalogVersion>)>,
+    /// The newest catalog that was read, and its commit timestamp.
+    latest: (Timestamp, CatalogSnapshot),
+}
+
+impl Step {
+    /// Reads the commits after `cursor`, up to `until` or an earlier timestamp that bounds the step's size.
+    ///
+    /// Fails with 42704 if a table was written while one of `publications` did not exist, and with 53100 if the disk
+    /// is full.
+    pub async fn read(
+        source: &ChangeSource,
+        cursor: &FeedCursor,
+        until: Timestamp,
+        publications: &[String],
+    ) -> SqlResult<Step> {
+        let (writes, latest) = (WriteSorter::new(&source.spill), (cursor.since, cursor.latest.clone()));
+        let mut step = Step { until, writes, versions: VecDeque::new(), latest };
+        step.read_catalogs(&source.client, cursor.since).await?;
+        step.check_publications(&source.client, cursor, publications).await?;
+        let mut intervals = published_intervals(cursor, &step.versions, step.until);
+        intervals.entry((cursor.since, step.until)).or_default().push(decoding_notes::range(source.database));
+        let mut volume = Volume::default();
+        for ((since, until), ranges) in intervals {
+            let Some(mut scan) = feed(&source.client, ranges, since, until.min(step.until), true) else { continue };
+            while let Some(page) = scan.next_page().await? {
+                page.iter().try_for_each(|change| step.add(change, &mut volume))?;
+            }
+        }
+        Ok(step)
+    }
+
+    fn add(&mut self, change: &kv::Change, volume: &mut Volume) -> SqlResult<()> {
+        if change.commit_ts > self.until {
+            return Ok(());
+        }
+        self.writes.push(CommitId::of(change), &changes::writes(change)?)?;
+        if let Some(middle_ms) = volume.add(change) {
+            self.until = self.until.min(end_before(middle_ms + 1));
+        }
+        Ok(())
+    }
+
+    async fn read_catalogs(&mut self, client: &Client, since: Timestamp) -> SqlResult<()> {
+        let Some(mut scan) = feed(client, vec![past::version_range()], since, self.until, false) else { return Ok(()) };
+        let mut commits = BTreeMap::<u64, Vec<CommitId>>::new();
+        while let Some(page) = scan.next_page().await? {
+            for change in &page {
+                commits.entry(change.commit_ts.physical_ms()).or_default().push(CommitId::of(change));
+                if commits.len() > MAX_SCHEMA_MILLISECONDS
+                    && let Some((last_ms, _)) = commits.pop_last()
+                {
+                    self.until = self.until.min(end_before(last_ms));
+                }
+            }
+        }
+        for (unix_ms, mut commits) in commits {
+            if self.versions.len() >= MAX_CATALOGS {
+                self.until = end_before(unix_ms);
+                break;
+            }
+            commits.sort_unstable();
+            for commit in commits {
+                if past::advance(&client.begin_at(commit.commit_ts), &mut self.latest.1).await? {
+                    self.versions.push_back((commit, CatalogVersion::new(self.latest.1.clone())));
+                }
+                self.latest.0 = commit.commit_ts;
+            }
+        }
+        Ok(())
+    }
+
+    /// Looks for writes to any table at a time when one of `publications` did not exist. As in PostgreSQL 15, the
+    /// stream cannot pass them: the step ends before that time, or fails if it starts there.
+    async fn check_publications(&mut self, client: &Client, cursor: &FeedCursor, names: &[String]) -> SqlResult<()> {
+        let mut periods = vec![(cursor.since, Arc::clone(&cursor.version))];
+        periods.extend(self.versions.iter().map(|(commit, version)| (commit.commit_ts, Arc::clone(version))));
+        for (at, (since, version)) in periods.iter().enumerate() {
+            let Some(error) = publications_named(&version.catalog, names).err() else { continue };
+            let until = periods.get(at + 1).map_or(self.until, |(next, _)| next.prev());
+            let ranges = publishable(&version.catalog).map(|table| table.rows()).collect();
+            let Some(mut scan) = feed(client, ranges, *since, until, false) else { continue };
+            while let Some(page) = scan.next_page().await? {
+                if !page.is_empty() {
+                    self.until = end_before(since.physical_ms());
+                    return if self.until > cursor.since { Ok(()) } else { Err(error) };
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves `cursor` to the catalog that `commit` found. Returns true if that is another one.
+    pub fn reach(&mut self, commit: CommitId, cursor: &mut FeedCursor) -> bool {
+        let passed = self.versions.partition_point(|(own, _)| *own < commit);
+        let version = self.versions.drain(..passed).next_back();
+        version.map(|(_, version)| cursor.version = version).is_some()
+    }
+
+    /// Moves `cursor` to the end of the step. Returns true if its catalog has changed since [`Step::reach`].
+    pub fn finish(mut self, cursor: &mut FeedCursor) -> bool {
+        let has_changed = self.reach(CommitId { commit_ts: self.until, start_ts: Timestamp::MAX }, cursor);
+        cursor.since = self.until;
+        cursor.latest = if self.latest.0 <= self.until { self.latest.1 } else { cursor.version.catalog.clone() };
+        has_changed
+    }
+}
+
+/// Starts a scan of the change feed. Returns `None` if there is nothing to read.
+fn feed(
+    client: &Client,
+    mut ranges: Vec<KeyRange>,
+    since: Timestamp,
+    until: Timestamp,
+    old_values: bool,
+) -> Option<ChangeScan> {
+    ranges.sort_unstable_by(|left, right| left.start.cmp(&right.start));
+    (since < until && !ranges.is_empty()).then(|| client.changes(FeedOptions { ranges, since, until, old_values }))
+}
+
+/// Returns the key ranges of the published tables, grouped by the interval (exclusive, inclusive) in which they are
+/// published. An interval includes the schema changes at both of its ends, since those may also write rows.
+fn published_intervals(
+    cursor: &FeedCursor,
+    versions: &VecDeque<(CommitId, Arc<CatalogVersion>)>,
+    until: Timestamp,
+) -> BTreeMap<(Timestamp, Timestamp), Vec<KeyRange>> {
+    let mut intervals = BTreeMap::<_, Vec<KeyRange>>::new();
+    let mut close = |storage_id: u32, since: Timestamp, until: Timestamp| {
+        intervals.entry((since, until)).or_default().push(index_range(SQL_KEYSPACE, storage_id, PRIMARY_INDEX));
+    };
+    let mut open = BTreeMap::from_iter(cursor.version.published.keys().map(|storage_id| (*storage_id, cursor.since)));
+    let mut before = &cursor.version;
+    for (CommitId { commit_ts, .. }, after) in versions {
+        open.retain(|storage_id, since| {
+            let stays = after.published.contains_key(storage_id);
+            if !stays {
+                close(*storage_id, *since, *commit_ts);
+            }
+            stays
+        });
+        for (storage_id, table) in &after.published {
+            // Up to the commit that makes a storage id visible, its versions are copies. Notes have the real changes.
+            let existed = || before.catalog.by_id(*table).is_some_and(|old| old.storage_id == *storage_id);
+            open.entry(*storage_id).or_insert_with(|| if existed() { commit_ts.prev() } else { *commit_ts });
+        }
+        before = after;
+    }
+    open.into_iter().for_each(|(storage_id, since)| close(storage_id, since, until));
+    intervals
+}
+
+/// The changes that a step has collected since it was last shortened.
+#[derive(Default)]
+struct Volume {
+    bytes: usize,
+    changes: u128,
+    sum_of_ms: u128,
+}
+
+impl Volume {
+    /// Counts a change. After each [`SHORTENING_BYTES`], returns the mean commit time in Unix milliseconds.
+    fn add(&mut self, change: &kv::Change) -> Option<u64> {
+        let values = [&change.value, &change.old_value].into_iter().flatten().map(|value| value.len());
+        self.bytes += change.key.len() + change.history.len() + values.sum::<usize>();
+        self.changes += 1;
+        self.sum_of_ms += u128::from(change.commit_ts.physical_ms());
+        let full = (self.bytes >= SHORTENING_BYTES).then(|| std::mem::take(self))?;
+        Some((full.sum_of_ms / full.changes) as u64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use catalog::TableDescriptor;
+    use proto::keyspace::split_prefix;
+
+    use super::*;
+
+    /// Returns a catalog with tables given as (id, storage id, whether it is published).
+    fn version(tables: &[(u32, u32, bool)]) -> Arc<CatalogVersion> {
+        let table = |(id, storage_id, _): &(u32, u32, bool)| {
+            let table = TableDescriptor::new(*id, format!("t{id}"), Vec::new(), Vec::new());
+            Arc::new(TableDescriptor { storage_id: *storage_id, ..table })
+        };
+        let published = tables.iter().filter(|table| table.2).map(|(id, storage_id, _)| (*storage_id, *id)).collect();
+        Arc::new(CatalogVersion { catalog: CatalogSnapshot::new(1, tables.iter().map(table)), published })
+    }
+
+    #[test]
+    fn a_table_is_read_while_it_is_published() {
+        let first = version(&[(100, 100, true), (101, 101, false), (102, 102, true)]);
+        let cursor = FeedCursor { since: Timestamp(10), version: first, latest: CatalogSnapshot::default() };
+        let at = |ts| CommitId { commit_ts: Timestamp(ts), start_ts: Timestamp(1) };
+        let versions = VecDeque::from([
+            (at(20), version(&[(100, 100, true), (101, 101, true), (102, 103, true)])),
+            (at(30), version(&[(100, 100, true), (101, 101, false), (102, 103, true)])),
+            (at(40), version(&[(100, 100, true), (101, 101, true), (102, 103, true)])),
+        ]);
+        let mut read = Vec::new();
+        for ((since, until), ranges) in published_intervals(&cursor, &versions, Timestamp(50)) {
+            read.extend(ranges.iter().map(|range| (split_prefix(&range.start).unwrap().1, since.0, until.0)));
+        }
+        assert_eq!(read, [(102, 10, 20), (100, 10, 50), (101, 19, 30), (103, 20, 50), (101, 39, 50)]);
+    }
+}

@@ -1,0 +1,109 @@
+//! Writes column values as a consumer has asked for them: as text or in binary, and in its encoding. Pure logic,
+//! without I/O.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use catalog::{
+    error::{SqlError, SqlResult},
+    types::{ColumnType, Datum, FormatSettings, PgType, binary, text, values},
+};
+use pg::{AnalyzerCatalog, Conversion, Encoding, SessionSnapshot};
+use pg_walstream::ColumnData;
+
+use crate::sorted_writes::shared_copy;
+
+/// The settings of the reading session that shape its messages.
+#[derive(Clone)]
+pub struct OutputSettings {
+    /// `DateStyle`, `TimeZone` and the other settings of text forms.
+    pub format: FormatSettings,
+    /// The same settings and the search path, for the output functions of the crate `pg`.
+    pub facts: Arc<SessionSnapshot>,
+    /// `client_encoding`, to which text is converted.
+    pub encoding: Encoding,
+}
+
+impl OutputSettings {
+    /// Returns `name` for a message. Fails with 0A000 if it would need conversion, since the encoder takes only UTF-8.
+    pub(crate) fn name<'a>(&self, name: &'a str) -> SqlResult<&'a str> {
+        match self.encoding.converts() && !name.is_ascii() {
+            true => {
+                Err(SqlError::unsupported(format!("logical decoding of the name \"{name}\" in this client encoding"))
+                    .with_hint("Connect with client_encoding UTF8."))
+            }
+            false => Ok(name),
+        }
+    }
+}
+
+/// A column's type, with what its output function needs.
+pub(crate) struct OutputType {
+    pub column_type: ColumnType,
+    /// For `regclass` and its kin: the objects that a value may name.
+    pub names: Option<Arc<AnalyzerCatalog>>,
+}
+
+/// Converts datums to the columns of a tuple.
+pub(crate) struct ValueWriter {
+    pub settings: OutputSettings,
+    is_binary: bool,
+    text: String,
+    binary: BytesMut,
+    /// The spare room from which the columns are cut.
+    buffer: BytesMut,
+}
+
+impl ValueWriter {
+    pub fn new(settings: OutputSettings, is_binary: bool) -> Self {
+        ValueWriter { settings, is_binary, text: String::new(), binary: BytesMut::new(), buffer: BytesMut::new() }
+    }
+
+    /// Returns a value as a column. Fails with 22P05 for a character that the encoding lacks.
+    pub fn column(&mut self, datum: &Datum, of: &OutputType) -> SqlResult<ColumnData> {
+        let (OutputSettings { format, facts, encoding }, column_type) = (&self.settings, of.column_type);
+        let pg_type = column_type.pg_type;
+        let bytes: &[u8] = match datum {
+            Datum::Null => return Ok(ColumnData::null()),
+            Datum::Text(text) if pg_type != PgType::Bpchar => text.as_bytes(),
+            _ if self.is_binary => {
+                self.binary.clear();
+                binary::send(datum, column_type, format, &mut self.binary);
+                &self.binary
+            }
+            _ if let Some(names) = &of.names => {
+                self.text =
+                    names.output(pg_type.oid(), &values::value(datum, column_type)?, facts)?.unwrap_or_default();
+                self.text.as_bytes()
+            }
+            Datum::Other(stored) if let Some(text) = values::stored_text(stored, pg_type) => text.as_bytes(),
+            Datum::Other(stored) => {
+                let value = values::opaque_value(stored, pg_type)?;
+                self.text = pg::io::output(pg_type.oid(), &value, facts)?.unwrap_or_default();
+                self.text.as_bytes()
+            }
+            _ => {
+                self.text.clear();
+                text::format(datum, column_type, format, &mut self.text);
+                self.text.as_bytes()
+            }
+        };
+        let data = if encoding.converts() && !bytes.is_ascii() {
+            let (oid, mut converted) = (if self.is_binary { pg_type.oid() } else { pg::oid::TEXT }, Vec::new());
+            Conversion::To(*encoding).value(oid, bytes, &mut converted)?;
+            converted.into()
+        } else {
+            shared_copy(&mut self.buffer, bytes)
+        };
+        Ok(if self.is_binary { ColumnData::binary_bytes(data) } else { ColumnData::text_bytes(data) })
+    }
+}
+
+/// Returns true if two values of a column are the same in every respect. Equal values, such as 0 and -0, need not be.
+pub(crate) fn is_identical(left: &Datum, right: &Datum) -> bool {
+    match (left, right) {
+        (Datum::Float4(left), Datum::Float4(right)) => left.to_bits() == right.to_bits(),
+        (Datum::Float8(left), Datum::Float8(right)) => left.to_bits() == right.to_bits(),
+        _ => left == right,
+    }
+}

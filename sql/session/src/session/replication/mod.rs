@@ -1,0 +1,13 @@
+//! The publisher's side of logical replication.
+//!
+//! | file | |
+//! | --- | --- |
+//! | `command` | the commands of a replication connection |
+//! | `decoding` | a session's decoder, and the SQL functions that read a slot's changes |
+//! | `sender` | streaming a slot's changes to a client |
+//! | `slots` | replication slots |
+
+mod command;
+mod decoding;
+mod sender;
+pub mod slots;
