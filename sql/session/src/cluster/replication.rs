@@ -106,7 +106,7 @@ fn progress(rows: &mut SystemTable, sender: Option<SenderStatus>) {
     let state = sender.map_or("startup", |sender| if sender.is_streaming { "streaming" } else { "catchup" });
     let sender = sender.unwrap_or_default();
     // As in PostgreSQL, a client that has reported every message has no lag.
-    let lag = |reported: u64| match (1..sender.last_message).contains(&reported) {
+    let lag = |reported: u64| match (1..sender.last_transaction_end).contains(&reported) {
         true => text(format!("{} milliseconds", age(Lsn(reported), Lsn(sender.sent).restart_ts()).as_millis())),
         false => Datum::Null,
     };

@@ -97,7 +97,7 @@ pub(crate) fn age(position: Lsn, now: Timestamp) -> Duration {
 /// Returns the position that a stream has reached, if its client has confirmed every message. Some clients confirm only
 /// messages, and so stay behind while nothing is published.
 pub(crate) fn idle_position(sender: &SenderStatus) -> Option<Lsn> {
-    (sender.is_streaming && sender.flushed >= sender.last_message).then_some(Lsn(sender.sent))
+    (sender.is_streaming && sender.flushed >= sender.last_transaction_end).then_some(Lsn(sender.sent))
 }
 
 /// Fails with 42602 or 42622 unless `name` can name a slot.

@@ -39,7 +39,7 @@ pub(crate) struct SenderProgress {
     pub written: Lsn,
     pub flushed: Lsn,
     pub applied: Lsn,
-    /// The position of the last message with data.
+    /// The end of the last transaction that was sent.
     pub last_transaction_end: Lsn,
     /// The time of the client's last report by its own clock, in microseconds since 1970; 0 for none.
     pub reply_us: u64,
@@ -102,7 +102,7 @@ impl SlotGuard {
             written: progress.written.0,
             flushed: progress.flushed.0,
             applied: progress.applied.0,
-            last_message: progress.last_transaction_end.0,
+            last_transaction_end: progress.last_transaction_end.0,
             reply_us: progress.reply_us,
             is_streaming: progress.is_streaming,
         });
