@@ -347,6 +347,7 @@ mod tests {
             value: Bytes::new(),
             secondaries: None,
             row_end: None,
+            history: Bytes::new(),
             spilled: None,
         };
         let rollback = |ts| WriteOp::Put(Cf::Lock, codec::versioned(b"a", Timestamp(ts)), lock::rollback_record());

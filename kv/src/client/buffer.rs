@@ -18,9 +18,12 @@ use proto::{
     wire::{EarlierWrite, Mutation, MutationKind, RowEnd},
 };
 
-use crate::Error;
+use crate::{Error, mvcc::history};
 
-use super::undo_marks::{UndoMark, UndoMarks};
+use super::{
+    history::HistoryLog,
+    undo_marks::{UndoMark, UndoMarks},
+};
 
 /// Maximum bytes of buffered keys and values. Large transactions send their writes to the stores long before this.
 const MAX_BYTES: usize = 64 << 20;
@@ -204,6 +207,7 @@ pub(crate) struct Buffer {
     /// Rows whose key is being changed: they are deleted under the old key, but not yet written under the new one. Maps
     /// the new key to the row's original key and the generation (sequence number) of the delete.
     moving: BTreeMap<Bytes, (Bytes, u64)>,
+    histories: HistoryLog,
 }
 
 impl Buffer {
@@ -268,6 +272,7 @@ impl Buffer {
             self.bytes -= new.map_or(0, |new| key_bytes + new.bytes());
         }
         self.moving.retain(|_, (_, generation)| *generation <= savepoint.mark.generation());
+        self.histories.roll_back_to(savepoint.mark.generation());
         self.marks.advance();
     }
 
@@ -282,7 +287,18 @@ impl Buffer {
 
     /// Returns the buffer's approximate memory use, in bytes.
     pub(crate) fn weight(&self) -> usize {
-        self.bytes + self.undo_bytes + WRITE_OVERHEAD * (self.writes.len() + self.undo.len())
+        let overhead = WRITE_OVERHEAD * (self.writes.len() + self.undo.len());
+        self.bytes + self.undo_bytes + overhead + self.histories.weight(self.bytes)
+    }
+
+    /// Appends `entry` to the write history of `key`, in the current generation.
+    pub(crate) fn record(&mut self, key: Bytes, entry: history::Entry) {
+        self.histories.push(key, history::Entry { generation: self.marks.next(), ..entry });
+    }
+
+    /// Returns whether the buffer has nothing to send to the stores.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.writes.is_empty() && self.histories.is_empty()
     }
 
     /// Moves all writes into a new buffer and returns it, so that they can be spilled (sent to the stores before the
@@ -326,7 +342,9 @@ impl Buffer {
             });
             Mutation { kind, key, value, seen_ts: dated.seen_ts(), generation, earlier, row_end, ..Mutation::default() }
         };
-        self.writes.iter().map(mutation).collect()
+        let mut mutations = Vec::from_iter(self.writes.iter().map(mutation));
+        self.histories.attach(&mut mutations);
+        mutations
     }
 
     /// Returns whether this transaction has inserted the key, which therefore had no value before.
@@ -509,7 +527,14 @@ impl Buffer {
             };
             Mutation { kind: kind as i32, key, value, seen_ts, row_end, ..Mutation::default() }
         };
-        writes.into_iter().map(mutation).collect()
+        let mut mutations = Vec::from_iter(writes.into_iter().map(mutation));
+        if !self.histories.is_empty() {
+            std::mem::take(&mut self.histories).attach(&mut mutations);
+            // A change feed skips lock-only versions, so a key that was inserted and deleted again becomes a delete.
+            let is_undone = |write: &&mut Mutation| write.kind() == MutationKind::Lock && !write.history.is_empty();
+            mutations.iter_mut().filter(is_undone).for_each(|write| write.set_kind(MutationKind::Delete));
+        }
+        mutations
     }
 }
 

@@ -383,7 +383,7 @@ impl Job {
         let route = self.job.client.locate(&self.keys[run.start].key, deadline).await?;
         let (mut end, mut bytes) = (run.start, 0);
         for mutation in &self.keys[run.clone()] {
-            bytes += mutation.key.len() + mutation.value.len();
+            bytes += mutation.key.len() + mutation.value.len() + mutation.history.len();
             bytes += mutation.row_end.as_ref().map_or(0, |end| end.new_key.len());
             let fits = bytes <= MAX_REQUEST_BYTES && end - run.start < MAX_REQUEST_KEYS;
             if end > run.start && !(fits && route.region.range.contains(&mutation.key)) {

@@ -23,6 +23,7 @@ mod follower_read;
 mod gateways;
 mod held_locks;
 mod hibernated_regions;
+mod history;
 mod load;
 mod lock_heartbeat;
 mod lock_packs;

@@ -299,7 +299,7 @@ impl Txn {
             let rows: Vec<Bytes> = state.locks.exclusive().cloned().collect();
             rows.into_iter().try_for_each(|key| state.buffer.lock(key))?;
         }
-        if state.buffer.len() == 0 {
+        if state.buffer.is_empty() {
             return Ok(None);
         }
         let buffer = state.buffer.split();
@@ -660,7 +660,7 @@ impl Drop for SpilledLocksGuard {
 fn cut(mutations: &[Mutation]) -> Vec<&[Mutation]> {
     let size = |mutation: &Mutation| {
         let earlier: usize = mutation.earlier.iter().map(|earlier| earlier.value.len()).sum();
-        mutation.key.len() + mutation.value.len() + earlier
+        mutation.key.len() + mutation.value.len() + mutation.history.len() + earlier
     };
     let (mut groups, mut start, mut bytes) = (Vec::new(), 0, 0);
     for (at, mutation) in mutations.iter().enumerate() {

@@ -164,6 +164,8 @@ pub(crate) struct Inner {
     /// The other transaction of the same session, which runs a helper transaction for its advisory locks. Deadlock
     /// detection needs it, because neither transaction can release its locks while the other waits.
     twin: OnceLock<PairedTxnId>,
+    /// See [`Txn::attach`].
+    pub(super) attachment: OnceLock<Box<dyn std::any::Any + Send + Sync>>,
     /// Protects the versions that the transaction may still read from garbage collection.
     _in_use: TimestampGuard,
 }
@@ -284,6 +286,7 @@ impl Txn {
             state,
             spilling,
             twin,
+            attachment: OnceLock::new(),
             _in_use: in_use,
         });
         Txn {
@@ -569,7 +572,7 @@ impl Txn {
         self.write(|buffer| buffer.lock(key.into()))
     }
 
-    fn write(&self, change: impl FnOnce(&mut Buffer) -> Result<(), Error>) -> Result<(), Error> {
+    pub(super) fn write(&self, change: impl FnOnce(&mut Buffer) -> Result<(), Error>) -> Result<(), Error> {
         let mut state = self.inner.state.lock();
         if self.inner.read_only {
             return Err(Error::BadTimestamp("a transaction at a timestamp of the past is read-only".into()));

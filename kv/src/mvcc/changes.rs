@@ -76,8 +76,11 @@ impl Reader<'_> {
             }
             *left = left.saturating_sub(1);
             if commit_ts > since && commit_ts <= until {
-                let Version { kind, start_ts, .. } = Version::decode(user, cursor.value())?;
-                if kind != WriteKind::Lock && start_ts != own {
+                let Version { kind, start_ts, history, .. } = Version::decode(user, cursor.value())?;
+                // A key that one transaction has inserted and deleted gets a delete only to carry its history.
+                let is_void =
+                    kind == WriteKind::Delete && !history.is_empty() && self.get(user, commit_ts.prev())?.is_none();
+                if kind != WriteKind::Lock && start_ts != own && !is_void {
                     let newest = NewestWrite { commit_ts, start_ts, kind };
                     return Ok(Changes::One(Bytes::copy_from_slice(user), newest));
                 }

@@ -6,11 +6,13 @@
 //! async     the same with 80 added to the kind, and before the value: number of secondaries u32 ‖ (length u32 ‖ key) each
 //! spilled   the same with 40 added, and before the value: spill u64 ‖ generation u64 ‖ number of earlier writes u32 ‖
 //!           (generation u64 ‖ kind u8 ‖ length u32 ‖ value) each, oldest first
-//! row end   the same with 20 added, and right before the value a row end (see `row_end.rs`)
+//! row end   the same with 20 added, and before the value a row end (see `row_end.rs`)
+//! history   the same with 10 added, and right before the value a write history (see `history.rs`)
 //! rollback  01 ‖ 03
 //! ```
 //!
-//! The value comes last, so that a commit can copy it from the lock to the version record, behind that record's header.
+//! The history and the value come last, so that a commit can copy them from the lock to the version record, behind that
+//! record's header.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use proto::{
@@ -18,7 +20,7 @@ use proto::{
     wire::{LockRecord, RowEnd},
 };
 
-use super::{MvccError, row_end, spilled::SpillHistory};
+use super::{MvccError, history, row_end, spilled::SpillHistory};
 
 /// The format's version, first byte of every record.
 const FORMAT: u8 = 1;
@@ -75,6 +77,8 @@ pub struct Lock {
     /// Set if the write ends the row that was stored under this key, in a way that `kind` does not show: the row has
     /// moved to another key, or was deleted and replaced by a new row.
     pub row_end: Option<Box<RowEnd>>,
+    /// The encoded write history; empty if there is none.
+    pub history: Bytes,
 }
 
 /// A record of the `lock` column family.
@@ -89,11 +93,11 @@ pub enum LockCfRecord {
 impl Lock {
     /// Encodes the lock for storage.
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(self.value_offset() as usize + self.value.len());
+        let mut out = BytesMut::with_capacity(self.encoded_len());
         let how = if self.secondaries.is_some() { ASYNC } else { 0 };
         let spilled = if self.spilled.is_some() { SPILLED } else { 0 };
         let ended = if self.row_end.is_some() { row_end::FLAG } else { 0 };
-        out.put_slice(&[FORMAT, self.kind as u8 | how | spilled | ended]);
+        out.put_slice(&[FORMAT, self.kind as u8 | how | spilled | ended | history::flag(&self.history)]);
         out.put_u64(self.start_ts.0);
         out.put_u64(self.ttl_ms);
         out.put_u64(self.min_commit_ts.0);
@@ -112,12 +116,23 @@ impl Lock {
         if let Some(end) = &self.row_end {
             row_end::encode(end, &mut out);
         }
+        history::put(&self.history, &mut out);
         out.put_slice(&self.value);
         out.freeze()
     }
 
-    /// Returns the byte offset of the value within the encoded lock.
-    pub fn value_offset(&self) -> u64 {
+    /// Returns the length of the encoded lock, in bytes.
+    pub fn encoded_len(&self) -> usize {
+        self.payload_offset() as usize + history::stored_len(&self.history) + self.value.len()
+    }
+
+    /// Returns the value if the write is a put.
+    pub fn put_value(&self) -> Option<&Bytes> {
+        (self.kind == WriteKind::Put).then_some(&self.value)
+    }
+
+    /// Returns the byte offset within the encoded lock of what a commit copies: the history, and then the value.
+    pub fn payload_offset(&self) -> u64 {
         let listed = |keys: &Vec<Bytes>| 4 + keys.iter().map(|key| 4 + key.len()).sum::<usize>();
         let spilled = self.spilled.as_ref().map_or(0, SpillHistory::encoded_len);
         let ended = self.row_end.as_deref().map_or(0, row_end::encoded_len);
@@ -177,7 +192,8 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
     }
     let kind = record.get_u8();
     let (is_async, is_spilled, has_end) = (kind & ASYNC != 0, kind & SPILLED != 0, kind & row_end::FLAG != 0);
-    let kind = WriteKind::from_byte(kind & !(ASYNC | SPILLED | row_end::FLAG))?;
+    let has_history = kind & history::FLAG != 0;
+    let kind = WriteKind::from_byte(kind & !(ASYNC | SPILLED | row_end::FLAG | history::FLAG))?;
     let (start_ts, ttl_ms, min_commit_ts) =
         (Timestamp(record.get_u64()), record.get_u64(), Timestamp(record.get_u64()));
     let primary = take_key(&mut record)?;
@@ -190,8 +206,9 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
     };
     let spilled = if is_spilled { Some(SpillHistory::decode(&mut record)?) } else { None };
     let row_end = if has_end { row_end::decode(row_end::split_off(&mut record)?) } else { None };
+    let history = if has_history { Bytes::copy_from_slice(history::split_off(&mut record)?) } else { Bytes::new() };
     let value = Bytes::copy_from_slice(record);
-    Some(Lock { kind, start_ts, ttl_ms, min_commit_ts, primary, value, secondaries, spilled, row_end })
+    Some(Lock { kind, start_ts, ttl_ms, min_commit_ts, primary, value, secondaries, spilled, row_end, history })
 }
 
 fn take_key(record: &mut &[u8]) -> Option<Bytes> {
@@ -206,11 +223,12 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::mvcc::spilled::SupersededWrite;
+    use crate::mvcc::{Version, spilled::SupersededWrite, version};
 
     proptest! {
         #[test]
-        fn a_lock_survives_storage_and_its_value_is_a_suffix(
+        fn a_lock_survives_storage_and_ends_like_its_version(
+            history in proptest::collection::vec(any::<u8>(), 0..3),
             kind in 0u8..3,
             end in any::<Option<(bool, Vec<u8>, u64)>>(),
             numbers in any::<[u64; 3]>(),
@@ -238,9 +256,13 @@ mod tests {
                 secondaries,
                 spilled,
                 row_end: end.map(|(moved, key, generation)| Box::new(RowEnd { moved, new_key: key.into(), generation })),
+                history: history.into(),
             };
             let record = lock.encode();
-            prop_assert_eq!(&record[lock.value_offset() as usize..], &lock.value[..]);
+            let moved = [&version::header_of(&lock)[..], &record[lock.payload_offset() as usize..]].concat();
+            let version = Version::decode(b"k", &moved).unwrap();
+            prop_assert_eq!((version.history, version.value), (&lock.history[..], &lock.value[..]));
+            prop_assert_eq!(record.len(), lock.encoded_len());
             prop_assert_eq!(decode(b"k", &record), Ok(LockCfRecord::Lock(lock)));
         }
 

@@ -16,7 +16,10 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::lock::{Lock, WriteKind};
+use super::{
+    MvccError, history,
+    lock::{Lock, WriteKind},
+};
 
 /// Maximum bytes of one key's earlier writes, which are stored in one record.
 pub const MAX_EARLIER_BYTES: usize = 16 << 20;
@@ -126,7 +129,7 @@ impl Lock {
 
     /// Returns this lock as it is after a rollback to a savepoint: without the writes whose sequence number is above
     /// `keep`. `spill` is the number of the rollback request. Returns `None` if there is nothing to undo, or if the
-    /// lock has already seen this or a later request.
+    /// lock has already seen this or a later request. The caller must set the write history of the result.
     pub fn back_to(&self, keep: u64, spill: u64) -> Option<Lock> {
         let spilled = self.spilled.as_ref().filter(|spilled| spilled.generation > keep && spilled.spill < spill)?;
         let mut earlier = spilled.earlier.clone();
@@ -136,6 +139,11 @@ impl Lock {
         let spilled = SpillHistory { spill, generation: top.generation, earlier };
         let row_end = self.row_end.clone().filter(|end| end.generation <= keep);
         Some(Lock { row_end, kind: top.kind, value: top.value, spilled: Some(spilled), ..self.clone() })
+    }
+
+    /// Decodes the write history of this lock on `key`.
+    pub fn history_entries(&self, key: &[u8]) -> Result<Vec<history::Entry>, MvccError> {
+        history::decode(key, &self.history, self.put_value())
     }
 }
 
@@ -181,6 +189,7 @@ mod tests {
             value: Bytes::new(),
             secondaries: None,
             row_end: None,
+            history: Bytes::new(),
             spilled: Some(spilled),
         };
         let seen = [1, 2, 3, 4, 5].map(|generation| lock.own(generation));

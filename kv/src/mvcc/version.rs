@@ -4,12 +4,17 @@
 //! version   01 ‖ kind u8 ‖ start_ts u64 BE ‖ value          kind 00 put, 01 delete, 02 no change
 //! row end   the same with 20 added to the kind, and before the value a note that the row was deleted or moved
 //!           (see `row_end.rs`)
+//! history   the same with 10 added to the kind, and right before the value a write history (see `history.rs`)
 //! ```
 
 use bytes::{BufMut, Bytes, BytesMut};
 use proto::{Timestamp, wire::RowEnd};
 
-use super::{MvccError, lock::WriteKind, row_end};
+use super::{
+    MvccError, history,
+    lock::{Lock, WriteKind},
+    row_end,
+};
 
 const FORMAT: u8 = 1;
 /// The length in bytes of a version record's fixed fields: format, kind and `start_ts`.
@@ -24,6 +29,8 @@ pub struct Version<'a> {
     pub start_ts: Timestamp,
     /// The value of a put.
     pub value: &'a [u8],
+    /// The encoded write history; empty if there is none.
+    pub history: &'a [u8],
     /// The encoded `RowEnd`, which tells how the key's previous row was deleted or moved; empty if there is none.
     row_end: &'a [u8],
 }
@@ -37,8 +44,9 @@ impl<'a> Version<'a> {
             let (&[format, kind], ts) = header.split_first_chunk::<2>()?;
             let start_ts = Timestamp(u64::from_be_bytes(ts.try_into().ok()?));
             let row_end = if kind & row_end::FLAG == 0 { &[] } else { row_end::split_off(&mut value)? };
-            let kind = WriteKind::from_byte(kind & !row_end::FLAG).filter(|_| format == FORMAT)?;
-            Some(Version { kind, start_ts, value, row_end })
+            let history = if kind & history::FLAG == 0 { &[] } else { history::split_off(&mut value)? };
+            let kind = WriteKind::from_byte(kind & !(row_end::FLAG | history::FLAG)).filter(|_| format == FORMAT)?;
+            Some(Version { kind, start_ts, value, history, row_end })
         };
         parse().ok_or_else(|| MvccError::corrupt(key, "version record does not decode"))
     }
@@ -50,22 +58,34 @@ impl<'a> Version<'a> {
     }
 }
 
-/// Encodes a plain version record, one that does not record the move or replacement of a row (`RowEnd`).
+/// Encodes a plain version record, which has neither a `RowEnd` nor a history.
 pub fn record(kind: WriteKind, start_ts: Timestamp, value: &[u8]) -> Bytes {
-    record_with_end(kind, start_ts, None, value)
+    full_record(kind, start_ts, None, &[], value)
 }
 
-/// Encodes a version record. With an empty value, the result is just the header, to which a commit appends the value
-/// from the key's lock.
-pub fn record_with_end(kind: WriteKind, start_ts: Timestamp, end: Option<&RowEnd>, value: &[u8]) -> Bytes {
-    let mut out = BytesMut::with_capacity(HEADER_LEN + end.map_or(0, row_end::encoded_len) + value.len());
-    out.put_slice(&[FORMAT, kind as u8 | end.map_or(0, |_| row_end::FLAG)]);
+/// Encodes a version record. `history` is empty if it has none.
+pub fn full_record(kind: WriteKind, start_ts: Timestamp, end: Option<&RowEnd>, history: &[u8], value: &[u8]) -> Bytes {
+    let mut out =
+        header(kind as u8 | history::flag(history), start_ts, end, history::stored_len(history) + value.len());
+    history::put(history, &mut out);
+    out.put_slice(value);
+    out.freeze()
+}
+
+/// Encodes the start of a lock's version. A commit appends the lock's bytes from [`Lock::payload_offset`] on.
+pub fn header_of(lock: &Lock) -> Bytes {
+    header(lock.kind as u8 | history::flag(&lock.history), lock.start_ts, lock.row_end.as_deref(), 0).freeze()
+}
+
+/// Encodes the fields before the history, with room for `more` bytes.
+fn header(kind: u8, start_ts: Timestamp, end: Option<&RowEnd>, more: usize) -> BytesMut {
+    let mut out = BytesMut::with_capacity(HEADER_LEN + end.map_or(0, row_end::encoded_len) + more);
+    out.put_slice(&[FORMAT, kind | end.map_or(0, |_| row_end::FLAG)]);
     out.put_u64(start_ts.0);
     if let Some(end) = end {
         row_end::encode(end, &mut out);
     }
-    out.put_slice(value);
-    out.freeze()
+    out
 }
 
 #[cfg(test)]
@@ -76,7 +96,9 @@ mod tests {
     fn a_version_survives_storage_and_bad_ones_are_refused() {
         let stored = record(WriteKind::Put, Timestamp(7), b"value");
         let version = Version::decode(b"k", &stored).unwrap();
-        assert_eq!(version, Version { kind: WriteKind::Put, start_ts: Timestamp(7), value: b"value", row_end: &[] });
+        let plain =
+            Version { kind: WriteKind::Put, start_ts: Timestamp(7), value: b"value", history: &[], row_end: &[] };
+        assert_eq!(version, plain);
         for bad in [&b""[..], b"\x01", b"\x02\0........", b"\x01\x09........", b"\x01\0......."] {
             assert!(Version::decode(b"k", bad).is_err());
         }

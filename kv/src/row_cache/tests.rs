@@ -67,6 +67,7 @@ fn ops(step: &Step, now: u64) -> Vec<WriteOp> {
                 value,
                 secondaries: None,
                 row_end: None,
+                history: Bytes::new(),
                 spilled: None,
             };
             vec![WriteOp::Put(Cf::Lock, key(number), lock.encode())]

@@ -41,7 +41,9 @@ pub(super) struct LatchedSnapshot {
 impl Call<'_> {
     pub(super) async fn prewrite(&self, mut request: PrewriteRequest) -> Result<Reply, RegionError> {
         let answer = |response| reply(Body::Prewrite(response));
-        self.throttle(request.mutations.iter().map(|write| write.key.len() + write.value.len()).sum()).await;
+        let bytes =
+            request.mutations.iter().map(|write| write.key.len() + write.value.len() + write.history.len()).sum();
+        self.throttle(bytes).await;
         if request.leader_takes_floor {
             self.take_floor(&mut request).await?;
         }

@@ -51,7 +51,7 @@ use wire::key_error::Kind;
 
 use crate::{
     codec,
-    mvcc::{Lock, WriteKind, lock::rollback_record, version::record_with_end},
+    mvcc::{Lock, WriteKind, lock::rollback_record, version},
 };
 
 fn key_error(kind: Kind) -> wire::KeyError {
@@ -68,11 +68,14 @@ const SHORT_VALUE_BYTES: usize = 512;
 /// Adds the operations that turn a lock into a version. `keys` is the number of keys in the batch.
 fn commit_lock(batch: &mut Batch, key: &Bytes, lock: &Lock, commit_ts: Timestamp, keys: usize) {
     let version_key = codec::versioned(key, commit_ts);
-    let record = |value: &[u8]| record_with_end(lock.kind, lock.start_ts, lock.row_end.as_deref(), value);
-    if lock.kind == WriteKind::Put && (keys < LARGE_BATCH_KEYS || lock.value.len() > SHORT_VALUE_BYTES) {
-        batch.move_value((Cf::Lock, key.clone()), lock.value_offset(), (Cf::Data, version_key), record(&[]));
+    let is_long = lock.history.len() + lock.value.len() > SHORT_VALUE_BYTES;
+    if is_long || (lock.kind == WriteKind::Put && keys < LARGE_BATCH_KEYS) {
+        let header = version::header_of(lock);
+        batch.move_value((Cf::Lock, key.clone()), lock.payload_offset(), (Cf::Data, version_key), header);
     } else {
-        batch.put(Cf::Data, version_key, record(&lock.value));
+        let record =
+            version::full_record(lock.kind, lock.start_ts, lock.row_end.as_deref(), &lock.history, &lock.value);
+        batch.put(Cf::Data, version_key, record);
         batch.delete(Cf::Lock, key.clone());
     }
 }

@@ -15,7 +15,7 @@ use proto::{
 
 use crate::{
     codec,
-    mvcc::{Lock, MvccError, Reader, WriteKind, version::record_with_end},
+    mvcc::{Lock, MvccError, Reader, WriteKind, version::full_record},
 };
 
 use super::key_error;
@@ -206,7 +206,7 @@ fn write(
     let start_ts = Timestamp(request.start_ts);
     match mode {
         PrewriteMode::OnePc(commit_ts) => {
-            let record = record_with_end(kind, start_ts, mutation.row_end.as_deref(), &value);
+            let record = full_record(kind, start_ts, mutation.row_end.as_deref(), &mutation.history, &value);
             batch.put(Cf::Data, codec::versioned(&mutation.key, commit_ts), record);
         }
         PrewriteMode::Locks | PrewriteMode::Async(_) => {
@@ -215,8 +215,9 @@ fn write(
                 true => request.secondaries.clone(),
                 false => Vec::new(),
             });
-            let (spilled, row_end) = (None, mutation.row_end.clone());
-            let lock = Lock { kind, start_ts, ttl_ms, min_commit_ts, primary, value, secondaries, spilled, row_end };
+            let (spilled, row_end, history) = (None, mutation.row_end.clone(), mutation.history.clone());
+            let lock =
+                Lock { kind, start_ts, ttl_ms, min_commit_ts, primary, value, secondaries, spilled, row_end, history };
             batch.put(Cf::Lock, mutation.key.clone(), lock.encode());
         }
     }

@@ -21,7 +21,7 @@ use proto::{
 };
 
 use crate::mvcc::{
-    Lock, MvccError, Reader, WriteKind,
+    Lock, MvccError, Reader, WriteKind, history,
     spilled::{MAX_EARLIER_BYTES, SpillHistory, SupersededWrite},
 };
 
@@ -30,6 +30,9 @@ use super::{
     prewrite::{PrewriteConflict, RowBlocker, obstacle},
     prewrite_failed,
 };
+
+/// Write histories are cut so that the locks of one batch have at most this many bytes, and fit into a proposal.
+const MAX_BATCH_BYTES: usize = 15 << 20;
 
 /// Returns the batch that stores some of a large transaction's uncommitted writes as locks, after checking for
 /// conflicts.
@@ -40,7 +43,7 @@ pub fn spill(
 ) -> Result<(Batch, PrewriteResponse), MvccError> {
     let start_ts = Timestamp(request.start_ts);
     let refuse = |kind| Ok((Batch::default(), prewrite_failed(key_error(kind))));
-    let mut batch = Batch::default();
+    let mut locks = LockBatch::for_keys(request.mutations.len());
     for mutation in &request.mutations {
         let key = &mutation.key;
         let mut lock = match reader.lock(key)? {
@@ -64,9 +67,9 @@ pub fn spill(
         if lock.spilled.as_mut().map_or(0, |spilled| spilled.prune(&request.marks)) > MAX_EARLIER_BYTES {
             return refuse(Kind::TooMuchKept(TooMuchKept { key: key.clone(), limit: MAX_EARLIER_BYTES as u64 }));
         }
-        batch.put(Cf::Lock, key.clone(), lock.encode());
+        locks.put(key, lock)?;
     }
-    Ok((batch, PrewriteResponse::default()))
+    Ok((locks.finish()?, PrewriteResponse::default()))
 }
 
 /// Returns the batch that rolls a large transaction's stored writes of `keys` back to a savepoint. It undoes the writes
@@ -76,14 +79,72 @@ pub fn drop_generations(
     request: &DropGenerationsRequest,
     keys: &[Bytes],
 ) -> Result<Batch, MvccError> {
-    let mut batch = Batch::default();
+    let mut locks = LockBatch::for_keys(keys.len());
     for key in keys {
         let Some(lock) = reader.lock(key)?.filter(|lock| lock.start_ts.0 == request.start_ts) else { continue };
-        if let Some(back) = lock.back_to(request.keep, request.spill) {
-            batch.put(Cf::Lock, key.clone(), back.encode());
+        if let Some(mut back) = lock.back_to(request.keep, request.spill) {
+            let mut entries = lock.history_entries(key)?;
+            entries.retain(|entry| entry.generation <= request.keep);
+            back.history = history::encode(entries, back.put_value());
+            locks.put(key, back)?;
         }
     }
-    Ok(batch)
+    locks.finish()
+}
+
+/// The locks that one request writes. A small request may rewrite many locks with long write histories, so those are
+/// cut to fit [`MAX_BATCH_BYTES`].
+struct LockBatch {
+    batch: Batch,
+    /// The bytes of all locks so far, with and without their histories.
+    bytes: usize,
+    plain_bytes: usize,
+    /// The locks that have a history, which are not in `batch` yet.
+    with_history: Vec<(Bytes, Lock)>,
+    /// The number of keys in the request.
+    keys: usize,
+}
+
+impl LockBatch {
+    fn for_keys(keys: usize) -> Self {
+        LockBatch { batch: Batch::default(), bytes: 0, plain_bytes: 0, with_history: Vec::new(), keys }
+    }
+
+    fn put(&mut self, key: &Bytes, mut lock: Lock) -> Result<(), MvccError> {
+        if lock.history.is_empty() {
+            let record = lock.encode();
+            self.plain_bytes += key.len() + record.len();
+            self.bytes += key.len() + record.len();
+            self.batch.put(Cf::Lock, key.clone(), record);
+            return Ok(());
+        }
+        // Cut early, so that the request's memory is bounded too.
+        if self.bytes > MAX_BATCH_BYTES {
+            cut_history(key, &mut lock, MAX_BATCH_BYTES / self.keys)?;
+        }
+        self.plain_bytes += key.len() + lock.encoded_len() - lock.history.len();
+        self.bytes += key.len() + lock.encoded_len();
+        self.with_history.push((key.clone(), lock));
+        Ok(())
+    }
+
+    fn finish(mut self) -> Result<Batch, MvccError> {
+        let share = MAX_BATCH_BYTES.saturating_sub(self.plain_bytes) / self.with_history.len().max(1);
+        for (key, mut lock) in self.with_history {
+            if self.bytes > MAX_BATCH_BYTES {
+                cut_history(&key, &mut lock, share)?;
+            }
+            self.batch.put(Cf::Lock, key, lock.encode());
+        }
+        Ok(self.batch)
+    }
+}
+
+fn cut_history(key: &[u8], lock: &mut Lock, limit: usize) -> Result<(), MvccError> {
+    if lock.history.len() > limit {
+        lock.history = history::encode_within(lock.history_entries(key)?, lock.put_value(), limit);
+    }
+    Ok(())
 }
 
 /// What a newly spilled write does to the lock that its transaction already has on the key: keep it, replace it, or
@@ -107,6 +168,7 @@ fn first(request: &PrewriteRequest, mutation: &Mutation) -> Lock {
         value,
         secondaries: None,
         row_end: mutation.row_end.clone(),
+        history: mutation.history.clone(),
         spilled: Some(SpillHistory { spill: request.spill, generation: mutation.generation, earlier }),
     }
 }
@@ -122,9 +184,20 @@ fn over(
         return Err(MvccError::corrupt(key, "one transaction has locks of two kinds"));
     };
     // Ignore duplicate and late requests, and lock-only mutations, which add nothing to the existing lock.
-    if spilled.spill >= request.spill || mutation.kind() == MutationKind::Lock {
+    let is_lock_only = mutation.kind() == MutationKind::Lock;
+    if spilled.spill >= request.spill || (is_lock_only && mutation.history.is_empty()) {
         return Ok(OwnLockAction::Stands);
     }
+    let (kind, value) = write_of(mutation);
+    let new_value = (kind == WriteKind::Put).then_some(&value);
+    let mut entries = own.history_entries(key)?;
+    entries.extend(history::decode(key, &mutation.history, new_value)?);
+    if is_lock_only {
+        let (history, spilled) =
+            (history::encode(entries, own.put_value()), SpillHistory { spill: request.spill, ..spilled });
+        return Ok(OwnLockAction::Replaced(Lock { history, spilled: Some(spilled), ..own }));
+    }
+    let history = history::encode(entries, new_value);
     if oldest(mutation).kind() == MutationKind::Insert {
         let exists = match own.kind {
             WriteKind::Put => true,
@@ -142,9 +215,8 @@ fn over(
     let row_end = own.row_end.clone().or(deleted).or_else(|| mutation.row_end.clone());
     spilled.earlier.push(SupersededWrite { generation: spilled.generation, kind: own.kind, value: own.value.clone() });
     spilled.earlier.extend(mutation.earlier.iter().map(earlier_of));
-    let (kind, value) = write_of(mutation);
     let spilled = SpillHistory { spill: request.spill, generation: mutation.generation, earlier: spilled.earlier };
-    Ok(OwnLockAction::Replaced(Lock { kind, value, spilled: Some(spilled), row_end, ..own }))
+    Ok(OwnLockAction::Replaced(Lock { kind, value, spilled: Some(spilled), row_end, history, ..own }))
 }
 
 /// Returns the transaction's oldest write of the key: the first of `mutation.earlier`, or else `mutation` itself. Only
