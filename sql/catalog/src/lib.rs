@@ -19,6 +19,7 @@
 //! | [`dependency`] | dependencies between objects, for `pg_depend` and DROP |
 //! | [`access`] | owners and privileges |
 //! | [`publication`] | the tables that publications include, and the checks of their replica identity |
+//! | [`decoding_notes`] | what a transaction tells logical decoding beyond its row versions |
 //! | [`placement`] | the placement of tables' replicas and leaders |
 //! | [`analyzer_catalog`] | builds the analyser's catalog (`pg::AnalyzerCatalog`) for a statement |
 //! | [`system`] | `pg_catalog` as rows of a snapshot |
@@ -35,6 +36,7 @@ pub mod changes;
 pub mod cluster;
 mod collation;
 pub mod database;
+pub mod decoding_notes;
 pub mod dependency;
 pub mod descriptor;
 pub mod directory;

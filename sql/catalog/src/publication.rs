@@ -86,6 +86,11 @@ impl CatalogSnapshot {
         Some(PublicationMembership { published_as, listed: self.listed_table(id, published_as.id) })
     }
 
+    /// Returns true if some publication includes the table with this id.
+    pub fn publishes(&self, table: u32) -> bool {
+        self.publications().any(|(publication, _)| self.inclusion(publication, table).is_some())
+    }
+
     /// Returns the tables under whose names a publication publishes changes, each with the column list and row filter
     /// that apply. They do not apply to a table whose whole schema is published.
     pub fn published_tables(&self, publication: &Object) -> Vec<(&Table, Option<&PublishedTable>)> {

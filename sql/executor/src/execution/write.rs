@@ -10,7 +10,7 @@ use catalog::{
 use table::{
     constraint::{ConstraintEnforcer, ConstraintState, Event, Step},
     reader::Reader,
-    write::{ConflictCheck, PendingKeys, Target},
+    write::{ConflictCheck, PendingKeys, Target, recorder},
 };
 
 use super::Execution;
@@ -110,7 +110,7 @@ impl WriteSession {
             keys.verify(target, reader.txn(*storage_id), conflict_check).await?;
         }
         for storage_id in pending.keys() {
-            reader.txn(*storage_id).make_room().await.map_err(|error| spill_error(constraints, error))?;
+            recorder::make_room(reader.txn(*storage_id)).await.map_err(|error| spill_error(constraints, error))?;
         }
         Ok(())
     }

@@ -304,6 +304,7 @@ pub const SESSIONS: &[&str] = &[
     "pg_indexes_size",
     "pg_is_in_recovery",
     "pg_is_other_temp_schema",
+    "pg_logical_emit_message",
     "pg_my_temp_schema",
     "pg_notify",
     "pg_opclass_is_visible",

@@ -356,9 +356,10 @@ async fn modify(plan: &ModifyPlan, work: &ExecutionState<'_>) -> SqlResult<Rows>
 
 /// Computes the change that the UPDATE or DELETE makes to each row.
 fn changes_of(plan: &ModifyPlan, work: &ExecutionState<'_>, rows: Vec<(Bytes, Vec<Datum>)>) -> SqlResult<Vec<Change>> {
+    let txn = work.reader.txn(plan.target.table.storage_id);
     let change = |(old_key, mut row): (Bytes, Vec<Datum>)| {
         let Some(assignments) = &plan.assignments else { return Ok(Change { old_key, old: Vec::new(), row }) };
-        let (old, env) = (plan.target.kept(&row), work.env(&row));
+        let (old, env) = (plan.target.kept(txn, &row), work.env(&row));
         let values: Vec<Datum> = assignments.iter().map(|(_, scalar)| scalar.eval(&env)).collect::<SqlResult<_>>()?;
         for ((at, _), value) in assignments.iter().zip(values) {
             row[*at] = value;

@@ -616,6 +616,9 @@ impl Session {
             return self.discard_changes(pending, &before).map(|()| None);
         }
         self.keep_changes(pending)?;
+        if let Some(Ddl::Truncate(truncate)) = ddl {
+            self.record_truncate(&before, truncate).boxed().await?;
+        }
         if self.in_block() && self.open(false)?.txn.is_some() {
             self.assign_xid().boxed().await?;
         }

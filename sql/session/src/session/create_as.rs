@@ -64,7 +64,9 @@ impl Session {
         (types, params): (&[PgType], &[Datum]),
         is_view: bool,
     ) -> SqlResult<CreateAsOutcome> {
-        let Some(name) = self.create_result_table(create, types).await? else { return Ok(CreateAsOutcome::Nothing) };
+        let Some(name) = self.create_result_table(create, types, is_view).await? else {
+            return Ok(CreateAsOutcome::Nothing);
+        };
         let lifted = self.lift_privileges(&name)?;
         let made = match create.with_data {
             true => CreateAsOutcome::Filled(
@@ -124,6 +126,7 @@ impl Session {
         &mut self,
         create: &CreateTableAs,
         types: &[PgType],
+        is_view: bool,
     ) -> SqlResult<Option<RelationName>> {
         let mut table = CreateTable { columns: self.result_columns(create, types)?, ..create.table.clone() };
         let ((mut name, exists), wanted) = (self.new_relation(&table)?, &create.table.name.name);
@@ -137,7 +140,11 @@ impl Session {
         let notices = self.notices.len();
         self.schema_change(SchemaStatement::Ddl(&Ddl::CreateTable(table), &create.query), false).await?;
         // This CREATE TABLE raises a notice only if IF NOT EXISTS found the table, so no notice means it was created.
-        Ok((self.notices.len() == notices).then_some(name))
+        let is_created = self.notices.len() == notices;
+        if is_created && (is_view || may_hide) {
+            Box::pin(self.postpone_recording(&name)).await?;
+        }
+        Ok(is_created.then_some(name))
     }
 
     /// Gives the filled table its final name, and makes it a materialized view if `is_view`.
@@ -157,9 +164,11 @@ impl Session {
             self.schema_change(SchemaStatement::Materialized(&change), false).await?;
         }
         if name.name != *wanted {
+            let table = self.snapshot().relation(&name)?.id;
             let actions = vec![AlterAction::Rename(wanted.clone())];
             let rename = AlterTable { class: Class::Table, name, if_exists: false, only: false, actions };
             self.schema_change(SchemaStatement::Ddl(&Ddl::AlterTable(rename), &create.query), false).await?;
+            Box::pin(self.resume_recording(table)).await?;
         }
         Ok(())
     }

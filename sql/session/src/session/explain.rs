@@ -137,8 +137,8 @@ impl Session {
         if !explain.options.analyze && !exists {
             return self.explain_inner(&inner, (&types, &params), explain.options).await;
         }
-        let name = self.create_result_table(&create, &types).await.map_err(|error| error.shifted(explain.inner.at))?;
-        let Some(name) = name else { return Ok(Vec::new()) };
+        let name = self.create_result_table(&create, &types, is_view).await;
+        let Some(name) = name.map_err(|error| error.shifted(explain.inner.at))? else { return Ok(Vec::new()) };
         if create.with_data {
             inner.sql = create.insert_statement(&name.to_string())?;
         }

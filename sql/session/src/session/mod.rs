@@ -29,6 +29,7 @@
 //! | `integrity` | `flaredb.check_table` |
 //! | `copy` | COPY |
 //! | `staging` | bulk loads of COPY and INSERT … SELECT |
+//! | `recording` | what logical decoding must learn of a transaction besides its row writes |
 //! | `as_of` | AS OF SYSTEM TIME |
 //! | `table_locks` | LOCK TABLE, and waiting for tables |
 //! | `tables_in_use` | refusing DDL on tables that the transaction's cursors or deferred checks use |
@@ -78,6 +79,7 @@ mod query;
 mod query_portal;
 mod read_ahead;
 mod record_functions;
+mod recording;
 mod regions;
 mod revalidate;
 mod run;

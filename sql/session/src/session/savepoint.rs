@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use catalog::error::{SqlError, SqlResult, SqlState};
+use table::write::recorder::ChangeRecorder;
 
 use super::{
     Session, TransactionStatus,
@@ -79,6 +80,7 @@ impl Session {
             said,
             settings,
             deferred,
+            noted_catalog: ChangeRecorder::of(&txn).map(ChangeRecorder::noted_catalog).unwrap_or_default(),
         });
         self.transaction.cumulative.counters.begin_subtransaction(self.transaction.savepoint_count());
         self.update_writer_id();
@@ -196,8 +198,12 @@ impl Session {
             gateway.collect_indexes(indexes);
         }
         open.pending = restored.map(Arc::new);
-        if let Some(txn) = &open.txn {
+        let txn = open.txn.clone();
+        if let Some(txn) = &txn {
             open.savepoints[at].writer_id = txn.new_writer_id();
+            if let Some(recorder) = ChangeRecorder::of(txn) {
+                recorder.roll_back_to(open.savepoints[at].noted_catalog.clone());
+            }
         }
         if !moves.is_empty() {
             // ROLLBACK TO has restored some tables by copying them to new key prefixes. Record the new prefixes in the
@@ -207,6 +213,7 @@ impl Session {
         }
         self.update_writer_id();
         self.rebase();
+        txn.iter().for_each(|txn| self.update_recorder(txn));
         catalog::user_types::learn(&self.snapshot());
         Ok(())
     }

@@ -85,6 +85,7 @@ impl Session {
             }
             pg::check_table::NAME => Box::pin(self.call_check_table(&arguments[0])).await,
             "pg_event_trigger_table_rewrite_oid" | "pg_event_trigger_table_rewrite_reason" => self.table_rewrite(name),
+            "pg_logical_emit_message" => Box::pin(self.emit_message(arguments)).await,
             "pg_export_snapshot" => self.export_snapshot().await.map(Datum::text),
             _ if super::large_objects::is_function(name) => Box::pin(self.large_object_function(name, arguments)).await,
             _ if name.starts_with("pg_stat_reset") || name == "pg_stat_statements_reset" => {

@@ -14,7 +14,7 @@
 use std::sync::Arc;
 
 use catalog::{
-    Table,
+    CatalogSnapshot, Table,
     error::{SqlResult, SqlState},
     garbage,
     table_locks::Mode,
@@ -24,11 +24,11 @@ use proto::keyspace::{SQL_KEYSPACE, index_range};
 
 use super::Session;
 use crate::{
-    ddl::{PendingDdl, foreign_key},
+    ddl::{Baseline, PendingDdl, foreign_key},
     gateway::Gateway,
     table_locks::TableLockRequest,
 };
-use table::write::{BulkWriter, ConflictCheck, Target, WriteOptions};
+use table::write::{BulkWriter, ConflictCheck, Target, WriteOptions, recorder::ChangeRecorder};
 
 /// The minimum number of rows for a bulk load into an existing table. For fewer, its catalog change does not pay off.
 pub(super) const LEAST_ROWS: usize = 10_000;
@@ -39,6 +39,8 @@ pub(super) struct StagedTable {
     gateway: Arc<Gateway>,
     table: Table,
     successor: Table,
+    /// The catalog at the start of the load, which has decided whether its rows are recorded for logical decoding.
+    catalog: Arc<CatalogSnapshot>,
     is_taken: bool,
 }
 
@@ -63,16 +65,17 @@ impl Session {
     /// `may_stage`, which callers set for an autocommit statement with many rows.
     pub(super) async fn begin_load(&mut self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>> {
         let (storage, gateway) = (table.storage_id, Arc::clone(&self.gateway));
-        let xmin = table::codec::Xmin::of_writer(&self.txn().await?);
-        let spill = self.transaction.cumulative.spill.clone();
-        let writer =
-            |table: &Table| BulkWriter::new(gateway.client().clone(), Target::new(Arc::clone(table)), xmin, &spill);
+        let (catalog, txn) = (self.catalog.of(self.backend.database.id), self.txn().await?);
+        let (xmin, spill) = (table::codec::Xmin::of_writer(&txn), self.transaction.cumulative.spill.clone());
+        let writer = |table: &Table| {
+            BulkWriter::new(gateway.client().clone(), Target::new(Arc::clone(table)), xmin, &spill).recording_in(&txn)
+        };
         if let Some(pending) = self.open(false)?.pending.as_mut().filter(|own| own.unpublished.contains(&storage)) {
             Arc::make_mut(pending).fill(storage);
             gateway.note_garbage(garbage::Garbage::Storage(storage)).await?;
             return Ok(Some(writer(table)));
         }
-        let staged = if may_stage && suits(table) { self.stage(table).await? } else { None };
+        let staged = if may_stage && suits(table) { self.stage(table, catalog).await? } else { None };
         let open = self.open(false)?;
         open.staged = staged;
         Ok(open.staged.as_ref().map(|staged| writer(&staged.successor)))
@@ -89,7 +92,7 @@ impl Session {
 
     /// Allocates a new key prefix for a bulk load into `table`. Returns `None` unless the table is entirely empty,
     /// without even deleted rows.
-    async fn stage(&mut self, table: &Table) -> SqlResult<Option<StagedTable>> {
+    async fn stage(&mut self, table: &Table, catalog: Arc<CatalogSnapshot>) -> SqlResult<Option<StagedTable>> {
         let gateway = Arc::clone(&self.gateway);
         if !is_blank(&gateway, table).await? {
             return Ok(None);
@@ -98,7 +101,13 @@ impl Session {
         successor.reset_storage(gateway.new_ids(1).await?);
         gateway.note_garbage(garbage::Garbage::Storage(successor.storage_id)).await?;
         table::statistics::column::copy(gateway.client(), &[(table.storage_id, successor.storage_id)]).await?;
-        Ok(Some(StagedTable { gateway, table: Arc::clone(table), successor: Arc::new(successor), is_taken: false }))
+        Ok(Some(StagedTable {
+            gateway,
+            table: Arc::clone(table),
+            successor: Arc::new(successor),
+            catalog,
+            is_taken: false,
+        }))
     }
 
     /// Makes the bulk-loaded rows part of the open transaction.
@@ -111,6 +120,12 @@ impl Session {
             if is_unchanged && is_blank(&gateway, &table).await? {
                 let mut pending = PendingDdl::new(&catalog);
                 pending.replace_storage(table.storage_id, Arc::clone(&staged.successor));
+                pending.fill(staged.successor.storage_id);
+                pending.baseline = Baseline { catalog: Arc::clone(&staged.catalog), is_staged_load: true };
+                let txn = self.begun().await?;
+                if let Some(recorder) = ChangeRecorder::of(&txn).filter(|_| staged.catalog.publishes(table.id)) {
+                    recorder.note_staged_table(&txn, Arc::clone(&staged.successor))?;
+                }
                 self.open(false)?.pending = Some(Arc::new(pending));
                 self.schema_changes += 1;
                 staged.is_taken = true;

@@ -25,10 +25,13 @@ use table::{
     counters::Counter,
     old_snapshot::OldSnapshot,
     reader::{OpenFills, Reader},
-    write::{Isolation, Target},
+    write::{
+        Isolation, Target,
+        recorder::{ChangeRecorder, NotedCatalog},
+    },
 };
 
-use super::{Session, TransactionStatus, settings::Values};
+use super::{Session, TransactionStatus, recording::record_newly_published, settings::Values};
 use crate::{
     ddl::{PendingDdl, savepoint},
     notify,
@@ -119,6 +122,8 @@ pub(super) struct Savepoint {
     pub settings: (Values, Option<ChangedSettings>),
     /// The position in the queue of deferred constraint checks at the savepoint. ROLLBACK TO discards the later ones.
     pub deferred: DeferredSavepoint,
+    /// The schema changes that had been noted for logical decoding at the savepoint.
+    pub noted_catalog: NotedCatalog,
 }
 
 pub(super) enum State {
@@ -291,6 +296,7 @@ impl Session {
         }
         let known = self.open(false)?.txn.is_some();
         let begun = self.begun().await?;
+        self.update_recorder(&begun);
         let open = self.open(false)?;
         let unread = std::mem::take(&mut open.unread);
         Ok(match open.isolation {
@@ -361,6 +367,7 @@ impl Session {
         };
         let filling = self.gateway.client().begin().await?;
         filling.set_writer_id(reader.main().writer_id());
+        ChangeRecorder::share(reader.main(), &filling);
         Ok((reader.with_unpublished(unpublished, filling.clone()), Some(filling)))
     }
 
@@ -523,7 +530,8 @@ impl Session {
         self.transaction.fence.begin_commit().inspect_err(|_| txn.rollback())?;
         let mut version = None;
         if let Some(pending) = pending.filter(|pending| !pending.changes.is_empty()) {
-            let changes = pending.changes.stored(self.backend.database.id);
+            let database = self.backend.database.id;
+            let changes = pending.changes.stored(database);
             let (gateway, tables) = (&self.gateway, &self.transaction.tables);
             let written = async {
                 if changes.roles.is_some() {
@@ -532,7 +540,9 @@ impl Session {
                 for storage_id in changes.garbage.iter().filter(|id| pending.copied.contains(id)) {
                     txn.put(garbage::sentinel_key(*storage_id), Vec::new())?;
                 }
-                gateway.write_catalog(txn, &changes, Some(tables.held())).await
+                let version = gateway.write_catalog(txn, &changes, Some(tables.held())).await?;
+                record_newly_published(txn, (pending, database), version.number, gateway.known_catalog()).await?;
+                SqlResult::Ok(version)
             };
             version = Some(Box::pin(written).await.inspect_err(|_| txn.rollback())?);
         }

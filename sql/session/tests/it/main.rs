@@ -10,6 +10,7 @@ mod integrity;
 mod paths;
 mod plan_cache;
 mod plans;
+mod recording;
 mod scans;
 mod session;
 mod spill;

@@ -2,7 +2,7 @@
 //!
 //! For each combination, a bad value is refused and leaves nothing behind, a good value is stored, and
 //! `flaredb.check_table` finds no fault. Trace events with the field `write_path` prove that the statement took the
-//! intended path.
+//! intended path. Each way must also record its changes if the table is published.
 
 use std::{collections::BTreeSet, fmt::Debug, sync::Arc};
 
@@ -10,7 +10,10 @@ use parking_lot::Mutex;
 use session::{LocalSession, SqlResult, Step};
 use tracing::{Event, Metadata, Subscriber, field::Field, span};
 
-use super::support::{connect, gateway, local, rows};
+use super::{
+    recording::Observation,
+    support::{connect, gateway, local, rows},
+};
 
 /// An insert of this many rows into a table that never had a row becomes a bulk load.
 const MANY: usize = 10_001;
@@ -171,10 +174,33 @@ impl WritePath {
         faults
     }
 
+    /// Returns a fault unless the recorded changes of a published table lead from its old rows to its new ones.
+    async fn recording_fault(self, local: &kv::local::LocalKv, gateway: &Arc<session::Gateway>) -> Option<String> {
+        let session = &mut connect(gateway);
+        self.prepare(session, CONSTRAINTS[0]).await;
+        rows(session, "CREATE PUBLICATION of_t FOR TABLE t").await.expect("the publication");
+        let all = "SELECT id || ',' || v FROM t";
+        let mut replica = BTreeSet::from_iter(rows(session, all).await.expect(all).concat());
+        let observation = Observation::begin(local, gateway).await;
+        self.write(session, "int", Some(if self.path == "rewrite" { "2" } else { "-1" })).await.expect("a good value");
+        let (changes, mut is_applicable) = (observation.changes().await, true);
+        for word in changes.iter().flat_map(|change| change.split(' ')) {
+            match word.split_at(1) {
+                ("+", row) => is_applicable &= replica.insert(row.to_owned()),
+                ("-", row) => is_applicable &= replica.remove(row),
+                _ if word == "truncate" => replica.clear(),
+                _ => {}
+            }
+        }
+        let is_equal = replica == BTreeSet::from_iter(rows(session, all).await.expect(all).concat());
+        (!is_applicable || !is_equal).then(|| format!("the recorded changes end with {:?}", changes.last()))
+    }
+
     async fn test(self) {
         let (paths, local) = (PathLog::default(), local());
         let _subscribed = tracing::subscriber::set_default(paths.clone());
-        let mut session = connect(&gateway(&local).await);
+        let gateway = gateway(&local).await;
+        let mut session = connect(&gateway);
         create_types(&mut session).await;
         rows(&mut session, SETUP).await.expect("the parent");
         let mut faults = Vec::new();
@@ -182,6 +208,7 @@ impl WritePath {
             let _types = if constraint.1 == "int" { None } else { Some(TYPES.read().await) };
             faults.extend(self.faults(&mut session, constraint, &paths).await);
         }
+        faults.extend(Box::pin(self.recording_fault(&local, &gateway)).await);
         self.prepare(&mut session, CONSTRAINTS[0]).await;
         let policy = "GRANT ALL ON t, through, parent TO guest; ALTER VIEW through SET (security_invoker = on);
             ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY small ON t USING (true) WITH CHECK (v < 2); SET ROLE guest";

@@ -8,7 +8,9 @@ use catalog::{
 };
 use kv::{RowLockMode, Txn};
 
-use super::{ConflictCheck, PendingKeys, RowWriter, Target, sequential_order, target::Change};
+use super::{
+    ConflictCheck, PendingKeys, RowWriter, Target, recorder::record_updates, sequential_order, target::Change,
+};
 
 /// The number of written rows after which their keys are checked for duplicates. At that point the transaction may also
 /// flush its write buffer to the stores.
@@ -50,6 +52,7 @@ impl Target {
             }
         }
         let (mut versions, mut order) = (std::collections::VecDeque::with_capacity(changes.len()), Vec::new());
+        let mut published = Vec::new();
         // Two passes: all rows give up their old keys before any row writes its new ones.
         let update = |writer: &mut RowWriter<'_>, step: usize| {
             let change = &changes[step % changes.len()];
@@ -63,11 +66,12 @@ impl Target {
                 self.check_row(&change.row, options.settings)?;
                 versions.push_back(writer.begin_update(change)?);
             } else if let Some(new) = versions.pop_front() {
-                writer.finish_update(new, &change.row)?;
+                published.extend(writer.finish_update(new, &change.row)?.map(|update| (txn, update)));
             }
             Ok(heap_bytes(&change.row))
         };
         self.write_each(txn, 2 * changes.len(), options, update).await?;
+        record_updates(&published)?;
         Ok(order)
     }
 

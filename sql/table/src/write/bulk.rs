@@ -16,6 +16,7 @@ use proto::KeyRange;
 use super::{
     Target,
     loader::{CHUNK_BYTES, Loader},
+    recorder::LoadRecorder,
 };
 use crate::{
     codec::Xmin,
@@ -85,6 +86,7 @@ pub struct BulkWriter {
     indexes: Vec<Loader>,
     blocks: BlockBuilder,
     xmin: Xmin,
+    recorder: Option<LoadRecorder>,
 }
 
 impl BulkWriter {
@@ -99,7 +101,14 @@ impl BulkWriter {
         let indexes = target.indexes.iter().map(|index| loader(index.descriptor.unique, share)).collect();
         let (rows, blocks) =
             (loader(target.table.primary_key.is_some(), CHUNK_BYTES), BlockBuilder::new(&target.table));
-        BulkWriter { client, rows, indexes, blocks, target, xmin }
+        BulkWriter { client, rows, indexes, blocks, target, xmin, recorder: None }
+    }
+
+    /// Makes the rows count as inserts of the session's transaction `txn` for logical decoding, if the table is
+    /// published. Without this they are copies, as in a table rewrite.
+    #[must_use]
+    pub fn recording_in(self, txn: &kv::Txn) -> Self {
+        BulkWriter { recorder: LoadRecorder::new(txn, &self.target.table), ..self }
     }
 
     /// Sets the `xmin` of the rows that are added from now on.
@@ -133,12 +142,20 @@ impl BulkWriter {
                 }
             }
         }
+        if let Some(recorder) = &mut self.recorder
+            && recorder.push(key, value)?
+        {
+            Box::pin(recorder.flush()).await?;
+        }
         Ok(())
     }
 
     /// Ingests the remaining rows and index entries. Waits until all are ingested, and until the stores have built the
     /// columnar cache for the rows.
     pub async fn finish(&mut self) -> SqlResult<()> {
+        if let Some(recorder) = &mut self.recorder {
+            recorder.flush().await?;
+        }
         self.rows.finish().await?;
         for _earlier_rows_then_the_last in 0..2 {
             self.blocks.advance(&self.client, &self.target.table, self.rows.last_key()).await;

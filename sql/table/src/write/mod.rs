@@ -9,6 +9,7 @@
 //! ```
 //!
 //! Foreign keys and deferrable constraints are checked at the end of the statement, by [`crate::constraint`].
+//! Both writers record the changes of published tables ([`recorder`]).
 
 mod batch;
 pub mod bulk;
@@ -16,7 +17,9 @@ pub mod conflict;
 pub mod expression_indexes;
 pub mod loader;
 pub mod locking;
+pub mod order;
 mod pending_keys;
+pub mod recorder;
 mod row_ids;
 mod row_writer;
 pub mod target;

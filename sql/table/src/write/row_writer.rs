@@ -18,7 +18,12 @@ use catalog::{
 };
 use kv::Txn;
 
-use super::{PendingKeys, Target, target::Change};
+use super::{
+    PendingKeys, Target,
+    order::KeyChanges,
+    recorder::{ChangeRecorder, RowUpdate},
+    target::Change,
+};
 use crate::{
     codec::{Entry, IndexCodec},
     expression::Evaluator,
@@ -50,6 +55,8 @@ pub struct NewVersion {
     entries: Vec<(usize, Entry)>,
     /// The unique keys that the row had before the update and no longer has.
     freed: Vec<Bytes>,
+    /// The update as logical decoding needs it, if the table is published.
+    update: Option<Box<RowUpdate>>,
 }
 
 impl NewVersion {
@@ -60,7 +67,7 @@ impl NewVersion {
     }
 }
 
-impl RowWriter<'_> {
+impl<'a> RowWriter<'a> {
     /// Returns a row's entries in an index. A delete-only index has none for a row whose keys cannot be computed: such
     /// a row may be the reason why its build failed, and must stay changeable.
     fn entries(&self, index: &IndexCodec, row: &[Datum], key: &[u8]) -> SqlResult<Vec<Entry>> {
@@ -79,7 +86,11 @@ impl RowWriter<'_> {
         if target.table.primary_key.is_some() && !reserved.contains(&key) {
             self.pending.add_new(self.txn, &key, &key);
         }
+        let recorded = self.recorder().map(|recorder| (recorder, value.clone()));
         self.put_unique(&key, value, row)?;
+        if let Some((recorder, value)) = recorded {
+            recorder.record(self.txn, key.clone(), None, Some(value))?;
+        }
         for index in target.indexes.iter().filter(|index| !index.descriptor.only_pruned) {
             for entry in index.entries(row, &key, self.evaluator)? {
                 if entry.unique && !reserved.contains(&entry.key) {
@@ -97,6 +108,9 @@ impl RowWriter<'_> {
             true => self.txn.delete_moved(key.clone(), None)?,
             false => self.txn.delete(key.clone())?,
         }
+        if let Some(recorder) = self.recorder() {
+            recorder.record(self.txn, key.clone(), self.old_value(recorder, row)?, None)?;
+        }
         for index in &self.target.indexes {
             for entry in self.entries(index, row, key)? {
                 self.delete_entry(index, entry)?;
@@ -110,7 +124,17 @@ impl RowWriter<'_> {
     pub fn begin_update(&mut self, change: &Change) -> SqlResult<NewVersion> {
         let (target, Change { old_key, old, row }) = (self.target, change);
         let (key, value) = (target.codec.key(row)?, self.value(row)?);
-        let mut new = NewVersion { key: key.clone(), value: None, entries: Vec::new(), freed: Vec::new() };
+        let mut new =
+            NewVersion { key: key.clone(), value: None, entries: Vec::new(), freed: Vec::new(), update: None };
+        if let Some(recorder) = self.recorder() {
+            new.update = Some(Box::new(RowUpdate {
+                old_key: old_key.clone(),
+                old: self.old_value(recorder, old)?,
+                key: key.clone(),
+                value: value.clone(),
+                unique_keys: KeyChanges::default(),
+            }));
+        }
         if key == *old_key {
             self.txn.put(key, value)?;
         } else {
@@ -143,7 +167,14 @@ impl RowWriter<'_> {
     }
 
     /// Writes the new keys of an updated row. Fails with 23505 for a duplicate in the transaction's buffer.
-    pub fn finish_update(&mut self, new: NewVersion, row: &[Datum]) -> SqlResult<()> {
+    ///
+    /// If the table is published, returns the update. The caller must pass those of a batch to
+    /// [`record_updates`](super::recorder::record_updates).
+    pub fn finish_update(&mut self, mut new: NewVersion, row: &[Datum]) -> SqlResult<Option<RowUpdate>> {
+        let update = new.update.take().map(|update| {
+            let unique_keys = KeyChanges { freed: new.freed.clone(), taken: new.unique_keys().cloned().collect() };
+            RowUpdate { unique_keys, ..*update }
+        });
         if let Some(value) = new.value {
             self.pending.add_new(self.txn, &new.key, &new.key);
             self.put_unique(&new.key, value, row)?;
@@ -154,7 +185,17 @@ impl RowWriter<'_> {
             }
             self.put_entry(&self.target.indexes[at], entry, row)?;
         }
-        Ok(())
+        Ok(update)
+    }
+
+    /// Returns the transaction's recorder if the table is published.
+    fn recorder(&self) -> Option<&'a ChangeRecorder> {
+        ChangeRecorder::for_table(self.txn, self.target.table.id)
+    }
+
+    /// Encodes the row that a recorded update or delete replaces, if the recorder needs it.
+    fn old_value(&self, recorder: &ChangeRecorder, old: &[Datum]) -> SqlResult<Option<Bytes>> {
+        recorder.needs_old_values().then(|| self.target.codec.value(old)).transpose()
     }
 
     fn value(&self, row: &[Datum]) -> SqlResult<Bytes> {

@@ -13,7 +13,11 @@ use catalog::{
 };
 use kv::{RowLockMode, Txn};
 
-use super::{expression_indexes, locking::unique_values_differ};
+use super::{
+    expression_indexes,
+    locking::unique_values_differ,
+    recorder::{self, ChangeRecorder},
+};
 use crate::{
     codec::{IndexCodec, KeyForm, TableCodec},
     descriptor_cache::DescriptorCache,
@@ -56,7 +60,7 @@ pub enum Violation<'a> {
 pub struct Change {
     /// The row's key before the update.
     pub old_key: Bytes,
-    /// The old row. Empty if the table has no secondary index and takes part in no foreign key.
+    /// The old row. May be empty if nothing needs it; see [`Target::kept`].
     pub old: Vec<Datum>,
     /// The row after the update.
     pub row: Vec<Datum>,
@@ -87,16 +91,17 @@ impl Target {
     /// Flushes the transaction's write buffer to the stores if it is full. Fails with 23505 if the flush finds that a
     /// newly inserted key already exists.
     pub async fn make_room(&self, txn: &Txn) -> SqlResult<()> {
-        match txn.make_room().await {
+        match recorder::make_room(txn).await {
             Err(kv::Error::AlreadyExists { key }) => Err(self.duplicate_key(&key)),
             other => Ok(other?),
         }
     }
 
     /// Returns the value for [`Change::old`]: a copy of the row before the update, or an empty row if no index or
-    /// foreign key needs it.
-    pub fn kept(&self, row: &[Datum]) -> Vec<Datum> {
-        if self.indexes.is_empty() && !self.table.is_linked() { Vec::new() } else { row.to_vec() }
+    /// foreign key needs it, nor the recorder of `txn`.
+    pub fn kept(&self, txn: &Txn, row: &[Datum]) -> Vec<Datum> {
+        let is_recorded = ChangeRecorder::of(txn).is_some_and(ChangeRecorder::needs_old_values);
+        if self.indexes.is_empty() && !self.table.is_linked() && !is_recorded { Vec::new() } else { row.to_vec() }
     }
 
     /// Returns the row lock mode of an UPDATE. As in PostgreSQL, it is weaker if no key value changes (manual, 13.3.2).

@@ -80,6 +80,7 @@ const PURE: &[&str] = &[
     "sql/catalog/src/sequence.rs",
     "sql/table/src/codec",
     "sql/table/src/read/key_filter.rs",
+    "sql/table/src/write/order.rs",
     "sql/session/src/statement/",
     "sql/session/src/ddl/split_keys.rs",
     "sql/session/src/ddl/check.rs",

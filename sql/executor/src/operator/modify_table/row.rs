@@ -13,7 +13,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, values},
 };
-use kv::{OwnChange, RowLockMode};
+use kv::{OwnChange, RowLockMode, Txn};
 use pg::{Operation, RowCheck, Value, WriteKind};
 use planner::plan::{ColumnId, ResultTable, RowIdentity, Scalar, WriteAction, WriteCommand};
 use table::{
@@ -21,6 +21,7 @@ use table::{
     write::{
         NewVersion, PendingKeys, RowWriter,
         locking::RowVersion,
+        recorder::{RowUpdate, record_updates},
         sequential_order,
         target::{Change, failing_columns, failing_row, outside},
     },
@@ -322,7 +323,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             && !self.node.effects.is_observed
             && !table.triggers(Operation::Update).after.iter().any(pg::Trigger::reads_versions);
         if !may_wait || (self.state.unfinished.is_empty() && new.unique_keys().next().is_none()) {
-            self.finish_update(table, &change, new)?;
+            record_updates(self.finish_update(table, &change, new)?.as_slice())?;
             return self.finish_row(Row::Stored(table, &change.row), Operation::Update).map(|()| Outcome::Written);
         }
         let finished = self.finish_row(Row::Stored(table, &change.row), Operation::Update);
@@ -335,10 +336,17 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(Outcome::Written)
     }
 
-    fn finish_update(&mut self, table: &ResultTable, change: &Change, new: NewVersion) -> SqlResult<()> {
-        self.writer(table).finish_update(new, &change.row)?;
+    /// Writes the new keys of an updated row. If the table is published, returns what [`record_updates`] needs.
+    fn finish_update(
+        &mut self,
+        table: &ResultTable,
+        change: &Change,
+        new: NewVersion,
+    ) -> SqlResult<Option<(&'a Txn, RowUpdate)>> {
+        let (session, update) = (self.session, self.writer(table).finish_update(new, &change.row)?);
         self.count(table, Operation::Update, row_bytes(&change.row))?;
-        self.queue_events(table, Operation::Update, [Some(&change.old), Some(&change.row)], false)
+        self.queue_events(table, Operation::Update, [Some(&change.old), Some(&change.row)], false)?;
+        Ok(update.map(|update| (session.reader.txn(table.table().storage_id), update)))
     }
 
     /// Completes the updates in [`UnfinishedUpdates`] by writing their new unique keys.
@@ -348,11 +356,11 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
         let rows = std::mem::take(&mut self.state.unfinished).rows;
         let order = sequential_order(&Vec::from_iter(rows.iter().map(|(table, _, new)| (&*table.target, new))))?;
-        let mut rows = Vec::from_iter(rows.into_iter().map(Some));
-        order
-            .into_iter()
-            .filter_map(|at| rows[at].take())
-            .try_for_each(|(table, change, new)| self.finish_update(&table, &change, new))
+        let (mut rows, mut published) = (Vec::from_iter(rows.into_iter().map(Some)), Vec::new());
+        for (table, change, new) in order.into_iter().filter_map(|at| rows[at].take()) {
+            published.extend(self.finish_update(&table, &change, new)?);
+        }
+        record_updates(&published)
     }
 
     /// Moves an updated row to another partition. This runs as a delete and an insert, and fires the row triggers of

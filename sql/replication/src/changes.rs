@@ -1,0 +1,146 @@
+//! Recovers the changes that a transaction made, in its order of execution, from the versions that it committed. Pure
+//! logic, without I/O.
+//!
+//! ```text
+//!   kv::Change ── writes ──► Write ── the caller sorts by sequence number ──► Assembler ──► Event
+//! ```
+//!
+//! The writer has numbered its changes so that a subscriber with unique indexes can apply them one by one
+//! ([`table::write::order`]). An UPDATE of a primary key is a delete and an insert with the same number.
+
+use bytes::Bytes;
+use catalog::{
+    decoding_notes::{self, Note, UNRECORDED},
+    error::{SqlError, SqlResult},
+};
+use kv::mvcc::history;
+
+/// One write of a row, or a note.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Write {
+    /// The position of the write in its transaction.
+    pub sequence: u64,
+    /// The key of the row or the note.
+    pub key: Bytes,
+    /// The row's value before the write; `None` for an insert.
+    pub old: Option<Bytes>,
+    /// The row's value after the write, or the encoded note; `None` for a delete.
+    pub new: Option<Bytes>,
+}
+
+/// An INSERT, UPDATE or DELETE of one row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RowChange {
+    /// The position of the change in its transaction.
+    pub sequence: u64,
+    /// The row's key and value before the change; `None` for an INSERT.
+    pub old: Option<(Bytes, Bytes)>,
+    /// The row's key and value after the change; `None` for a DELETE.
+    pub new: Option<(Bytes, Bytes)>,
+}
+
+/// One step of a transaction.
+#[derive(Clone, Debug)]
+pub enum Event {
+    /// A row has changed. Its table is the one with the key's storage id in the catalog of that moment. If there is
+    /// none, the row belongs to a bulk load that was given up, and does not count.
+    Row(RowChange),
+    /// A TRUNCATE.
+    Truncate(decoding_notes::Truncation),
+    /// A call of `pg_logical_emit_message`.
+    Message(decoding_notes::Message),
+    /// The transaction's own schema changes, which apply to the events that follow.
+    Definitions(decoding_notes::Definitions),
+}
+
+/// Returns the writes that led to a committed version of a row or a note. `change` must have its old value. Fails
+/// with XX001 if the version is corrupt.
+pub fn writes(change: &kv::Change) -> SqlResult<Vec<Write>> {
+    let (key, is_note) = (&change.key, decoding_notes::is_note(&change.key));
+    let mut entries = history::decode(key, &change.history, change.value.as_ref()).map_err(corrupt)?;
+    if is_note {
+        let Some(history::Entry { sequence, value: Some(note), .. }) = entries.pop() else { return Ok(Vec::new()) };
+        return Ok(match decoding_notes::rows_in(&note)? {
+            Some(rows) => rows.into_iter().map(write_of).collect(),
+            None => vec![Write { sequence, key: key.clone(), old: None, new: Some(note) }],
+        });
+    }
+    // The table may have left its publication before the last write, or the history was cut to its size limit.
+    match entries.last_mut() {
+        Some(last) => last.value.clone_from(&change.value),
+        None => return Ok(net_writes(change)),
+    }
+    let mut old = change.old_value.clone();
+    let write = |entry: history::Entry| {
+        let old = std::mem::replace(&mut old, entry.value.clone());
+        Write { sequence: entry.sequence, key: key.clone(), old, new: entry.value }
+    };
+    Ok(entries.into_iter().map(write).filter(|write| write.old.is_some() || write.new.is_some()).collect())
+}
+
+fn write_of(row: decoding_notes::RowWrite) -> Write {
+    Write { sequence: row.sequence, key: row.key, old: row.old, new: row.new }
+}
+
+fn corrupt(error: kv::mvcc::MvccError) -> SqlError {
+    SqlError::new(catalog::error::SqlState::DATA_CORRUPTED, error.to_string())
+}
+
+/// Returns the net effect of a version without a history, whose writer did not know yet that the table is published.
+/// Deletes come first and inserts last, so that unique keys are freed before they are taken.
+fn net_writes(change: &kv::Change) -> Vec<Write> {
+    let [deletes, updates, inserts] = UNRECORDED;
+    let write = |sequence, old, new| Write { sequence, key: change.key.clone(), old, new };
+    match (change.old_value.clone(), change.value.clone()) {
+        (None, None) => Vec::new(),
+        (old, None) => vec![write(deletes, old, None)],
+        (None, new) => vec![write(inserts, None, new)],
+        (old, new) => vec![write(updates, old, new)],
+    }
+}
+
+/// Turns the writes of one transaction, sorted by sequence number and key, into events. It holds back one write at
+/// most.
+#[derive(Debug, Default)]
+pub struct Assembler {
+    /// An insert or delete that may be the first half of an UPDATE.
+    half: Option<RowChange>,
+}
+
+impl Assembler {
+    /// Takes the transaction's next write, and appends up to two events to `events`. Fails with XX001 for a corrupt
+    /// note.
+    pub fn push(&mut self, write: Write, events: &mut Vec<Event>) -> SqlResult<()> {
+        let Write { sequence, key, old, new } = write;
+        if decoding_notes::is_note(&key) {
+            self.finish(events);
+            events.push(match Note::decode(&new.unwrap_or_default())? {
+                Note::Truncate(truncation) => Event::Truncate(truncation),
+                Note::Message(message) => Event::Message(message),
+                Note::Definitions(definitions) => Event::Definitions(definitions),
+                Note::Rows(_) => return Err(SqlError::internal("a note of rows was not split into its writes")),
+            });
+            return Ok(());
+        }
+        let row = |value: Option<Bytes>| value.map(|value| (key.clone(), value));
+        let change = RowChange { sequence, old: row(old), new: row(new) };
+        let is_half = change.old.is_none() || change.new.is_none();
+        let completes =
+            |half: &mut RowChange| is_half && half.sequence == sequence && half.old.is_some() != change.old.is_some();
+        if let Some(half) = self.half.take_if(completes) {
+            events.push(Event::Row(RowChange { sequence, old: half.old.or(change.old), new: half.new.or(change.new) }));
+            return Ok(());
+        }
+        self.finish(events);
+        match is_half {
+            true => self.half = Some(change),
+            false => events.push(Event::Row(change)),
+        }
+        Ok(())
+    }
+
+    /// Appends the event that was held back, if any. Call it after the transaction's last write.
+    pub fn finish(&mut self, events: &mut Vec<Event>) {
+        events.extend(self.half.take().map(Event::Row));
+    }
+}

@@ -1,0 +1,318 @@
+//! Records a transaction's changes of published tables for logical decoding, and numbers them in the order of
+//! execution.
+//!
+//! ```text
+//!   a row of an existing table   ──► the write history of its key (kv::mvcc::history)
+//!   a row in a new storage id    ──► Note::Rows (catalog::decoding_notes)
+//!   TRUNCATE, a message          ──► Note::Truncate, Note::Message
+//!   the transaction's own DDL    ──► Note::Definitions, before the next change
+//! ```
+//!
+//! The rows of a table that the transaction has created, truncated or rewritten, and those of a bulk load, are stored
+//! by other KV transactions, among copies that are no changes. So they are recorded as notes, and everything that a
+//! decoder needs commits and rolls back together.
+//!
+//! The session attaches a recorder to its KV transactions if the database has a publication. Otherwise a write only
+//! finds that there is none.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, TableDescriptor,
+    changes::CatalogChanges,
+    decoding_notes::{self, BEFORE_ALL, Definitions, FIRST_SEQUENCE, Note, RowWrite},
+    error::SqlResult,
+};
+use kv::Txn;
+use parking_lot::Mutex;
+
+use super::order::{KeyChanges, Step, applicable_steps};
+
+/// A bulk load writes a note for this many bytes of rows. An update that is larger is split into two notes.
+const NOTE_BYTES: usize = 256 << 10;
+/// The approximate bytes of a row in a note, in addition to its key and value.
+const ROW_OVERHEAD: usize = 16;
+/// Maximum number of definitions in one note, which must fit into a proposal. A long one gets a note of its own.
+const DEFINITIONS_PER_NOTE: usize = 16;
+
+/// The catalog that a transaction's notes have described so far. A savepoint keeps it, because ROLLBACK TO removes the
+/// later notes.
+#[derive(Clone, Default)]
+pub struct NotedCatalog(Option<(Arc<CatalogSnapshot>, Arc<BTreeSet<u32>>)>);
+
+/// The recorder of one SQL transaction, as attached to one of its KV transactions.
+pub struct ChangeRecorder {
+    state: Arc<Mutex<State>>,
+    /// The session's KV transaction, if the recorder is attached to one that fills new storage ids.
+    owner: Option<Txn>,
+}
+
+struct State {
+    database: u32,
+    /// The transaction's current catalog, and the ids of the definitions that it has changed.
+    catalog: Arc<CatalogSnapshot>,
+    changed: Vec<u32>,
+    noted: NotedCatalog,
+    /// Whether `noted` is up to date with `catalog`.
+    is_noted: bool,
+    /// By table id: whether `catalog` publishes the table.
+    is_published: BTreeMap<u32, bool>,
+    /// The ids of the tables whose changes are not recorded, even if they are published.
+    excluded: BTreeSet<u32>,
+    next_sequence: u64,
+    note_count: u64,
+}
+
+/// An updated row that has been written, and waits for [`record_updates`].
+pub struct RowUpdate {
+    pub(super) old_key: Bytes,
+    /// The old value, if [`ChangeRecorder::needs_old_values`].
+    pub(super) old: Option<Bytes>,
+    pub(super) key: Bytes,
+    pub(super) value: Bytes,
+    pub(super) unique_keys: KeyChanges,
+}
+
+impl ChangeRecorder {
+    /// Returns the recorder of `txn`, if it has one.
+    pub fn of(txn: &Txn) -> Option<&Self> {
+        txn.attachment()
+    }
+
+    /// Returns the recorder of `txn` if it records the changes of the table with this id.
+    pub fn for_table(txn: &Txn, table: u32) -> Option<&Self> {
+        Self::of(txn).filter(|recorder| recorder.records(table))
+    }
+
+    /// Gives the session's KV transaction a recorder, unless it has one. `database` is the id of its database.
+    pub fn attach(txn: &Txn, database: u32) {
+        if Self::of(txn).is_none() {
+            let state = State {
+                database,
+                catalog: Arc::default(),
+                changed: Vec::new(),
+                noted: NotedCatalog::default(),
+                is_noted: true,
+                is_published: BTreeMap::new(),
+                excluded: BTreeSet::new(),
+                next_sequence: FIRST_SEQUENCE,
+                note_count: 0,
+            };
+            txn.attach(ChangeRecorder { state: Arc::new(Mutex::new(state)), owner: None });
+        }
+    }
+
+    /// Shares the recorder of the session's transaction `owner`, if any, with `filling`, which writes new storage ids.
+    pub fn share(owner: &Txn, filling: &Txn) {
+        if let Some(recorder) = Self::of(owner) {
+            filling.attach(ChangeRecorder { state: Arc::clone(&recorder.state), owner: Some(owner.clone()) });
+        }
+    }
+
+    /// Sets the catalog under which the following changes are made. `changes` are the uncommitted ones in it.
+    pub fn set_catalog(&self, catalog: &Arc<CatalogSnapshot>, changes: Option<&CatalogChanges>) {
+        let mut state = self.state.lock();
+        if !Arc::ptr_eq(&state.catalog, catalog) {
+            state.changed = changes.map(changed_ids).unwrap_or_default();
+            (state.catalog, state.is_noted) = (Arc::clone(catalog), false);
+            state.is_published.clear();
+        }
+    }
+
+    /// Returns what the notes so far say about the catalog, for a savepoint.
+    pub fn noted_catalog(&self) -> NotedCatalog {
+        self.state.lock().noted.clone()
+    }
+
+    /// Goes back to an earlier result of [`Self::noted_catalog`], after a rollback to a savepoint.
+    pub fn roll_back_to(&self, noted: NotedCatalog) {
+        let mut state = self.state.lock();
+        (state.noted, state.is_noted) = (noted, false);
+    }
+
+    /// Stops recording the changes of the table with this id.
+    pub fn exclude(&self, table: u32) {
+        self.state.lock().excluded.insert(table);
+    }
+
+    /// Undoes [`Self::exclude`]. Returns whether the table was excluded.
+    pub fn include(&self, table: u32) -> bool {
+        self.state.lock().excluded.remove(&table)
+    }
+
+    /// Returns whether the changes of the table with this id are recorded.
+    pub fn records(&self, table: u32) -> bool {
+        let State { catalog, is_published, excluded, .. } = &mut *self.state.lock();
+        *is_published.entry(table).or_insert_with(|| catalog.publishes(table)) && !excluded.contains(&table)
+    }
+
+    /// Returns whether a recorded update or delete must bring the row's old value, which a change feed cannot supply.
+    pub fn needs_old_values(&self) -> bool {
+        self.owner.is_some()
+    }
+
+    /// Adds a note as the transaction's next change. `txn` is the transaction that has this recorder.
+    pub fn note(&self, txn: &Txn, note: Note) -> SqlResult<()> {
+        let sequence = self.next_sequence(txn)?;
+        self.note_at(txn, sequence, note)
+    }
+
+    /// Notes that the rows which were bulk-loaded under the storage id of `successor` belong to its table.
+    pub fn note_staged_table(&self, txn: &Txn, successor: catalog::Table) -> SqlResult<()> {
+        self.note_at(txn, BEFORE_ALL, Note::Definitions(Definitions { tables: vec![successor], ..Default::default() }))
+    }
+
+    fn note_at(&self, txn: &Txn, sequence: u64, note: Note) -> SqlResult<()> {
+        self.state.lock().write_note(self.owner.as_ref().unwrap_or(txn), sequence, note)
+    }
+
+    /// Returns the number of the next change, after noting the definitions that have changed since the last one.
+    fn next_sequence(&self, txn: &Txn) -> SqlResult<u64> {
+        let mut state = self.state.lock();
+        if !state.is_noted {
+            state.note_definitions(self.owner.as_ref().unwrap_or(txn))?;
+        }
+        Ok(state.take_sequence())
+    }
+
+    /// Records the insert or delete of a row that `txn` has just written.
+    pub(super) fn record(&self, txn: &Txn, key: Bytes, old: Option<Bytes>, new: Option<Bytes>) -> SqlResult<()> {
+        self.store(txn, RowWrite { sequence: self.next_sequence(txn)?, key, old, new }, false)
+    }
+
+    fn record_update(&self, txn: &Txn, update: &RowUpdate) -> SqlResult<()> {
+        let (sequence, old, new) = (self.next_sequence(txn)?, update.old.clone(), Some(update.value.clone()));
+        let is_large = old.as_ref().is_some_and(|old| old.len() > NOTE_BYTES);
+        if update.key == update.old_key && !is_large {
+            let KeyChanges { freed, taken } = &update.unique_keys;
+            let write = RowWrite { sequence, key: update.key.clone(), old, new };
+            return self.store(txn, write, freed.is_empty() && taken.is_empty());
+        }
+        self.store(txn, RowWrite { sequence, key: update.old_key.clone(), old, new: None }, false)?;
+        self.store(txn, RowWrite { sequence, key: update.key.clone(), old: None, new }, false)
+    }
+
+    fn store(&self, txn: &Txn, write: RowWrite, keeps_unique_keys: bool) -> SqlResult<()> {
+        match self.owner {
+            Some(_) => self.note_at(txn, write.sequence, Note::Rows(vec![write])),
+            None => Ok(txn.record_write(write.key, write.sequence, write.new, keeps_unique_keys)?),
+        }
+    }
+}
+
+/// Returns the ids of the tables and objects that `changes` make, alter or drop.
+fn changed_ids(changes: &CatalogChanges) -> Vec<u32> {
+    let tables = changes.put.iter().chain(&changes.dropped).map(|table| table.id);
+    tables
+        .chain(changes.put_objects.iter().map(|object| object.id))
+        .chain(changes.dropped_objects.iter().copied())
+        .collect()
+}
+
+impl State {
+    fn take_sequence(&mut self) -> u64 {
+        self.next_sequence += 1;
+        self.next_sequence - 1
+    }
+
+    fn write_note(&mut self, txn: &Txn, sequence: u64, note: Note) -> SqlResult<()> {
+        self.note_count += 1;
+        decoding_notes::write(txn, (self.database, self.note_count), sequence, note)
+    }
+
+    /// Notes the definitions in which the transaction's catalog differs from the noted one.
+    fn note_definitions(&mut self, txn: &Txn) -> SqlResult<()> {
+        self.is_noted = true;
+        if self.changed.is_empty() && self.noted.0.is_none() {
+            return Ok(());
+        }
+        let (catalog, (before, known)) = (Arc::clone(&self.catalog), self.noted.0.clone().unwrap_or_default());
+        let entry = |catalog: &CatalogSnapshot, id: u32| {
+            (catalog.by_id(id).map(Arc::as_ptr), catalog.object(id).map(Arc::as_ptr))
+        };
+        let ids = BTreeSet::from_iter(known.iter().chain(&self.changed).copied());
+        let is_stale = |id: &u32| !known.contains(id) || entry(&before, *id) != entry(&catalog, *id);
+        let stale = Vec::from_iter(ids.iter().copied().filter(is_stale));
+        let is_short = |id: &u32| {
+            catalog.object(*id).is_none_or(|own| own.statements.iter().map(String::len).sum::<usize>() < NOTE_BYTES)
+        };
+        for stale in stale.chunk_by(|a, b| is_short(a) && is_short(b)).flat_map(|run| run.chunks(DEFINITIONS_PER_NOTE))
+        {
+            let definitions = Definitions {
+                dropped: stale.iter().copied().filter(|id| !catalog.has(*id)).collect(),
+                objects: stale.iter().filter_map(|id| catalog.object(*id)).cloned().collect(),
+                tables: stale.iter().filter_map(|id| catalog.by_id(*id)).cloned().collect(),
+            };
+            let sequence = self.take_sequence();
+            self.write_note(txn, sequence, Note::Definitions(definitions))?;
+        }
+        self.noted = NotedCatalog(Some((catalog, Arc::new(ids))));
+        Ok(())
+    }
+}
+
+/// Records updates whose rows may have taken each other's unique keys, each with the KV transaction that has written
+/// it. They are numbered in an order that a subscriber can apply.
+pub fn record_updates(updates: &[(&Txn, RowUpdate)]) -> SqlResult<()> {
+    let steps = match updates {
+        [] => return Ok(()),
+        [_] => vec![Step::Update(0)],
+        _ => applicable_steps(&Vec::from_iter(updates.iter().map(|(_, update)| &update.unique_keys))),
+    };
+    for step in steps {
+        let (Step::Update(at) | Step::Delete(at) | Step::Insert(at)) = step;
+        let (txn, update) = &updates[at];
+        let Some(recorder) = ChangeRecorder::of(txn) else { continue };
+        match step {
+            Step::Update(_) => recorder.record_update(txn, update)?,
+            Step::Delete(_) => recorder.record(txn, update.old_key.clone(), update.old.clone(), None)?,
+            Step::Insert(_) => recorder.record(txn, update.key.clone(), None, Some(update.value.clone()))?,
+        }
+    }
+    Ok(())
+}
+
+/// Like [`Txn::make_room`]. Also makes room in the transaction that has the notes of the rows written through `txn`.
+pub async fn make_room(txn: &Txn) -> Result<(), kv::Error> {
+    if let Some(owner) = ChangeRecorder::of(txn).and_then(|recorder| recorder.owner.as_ref()) {
+        Box::pin(owner.make_room()).await?;
+    }
+    txn.make_room().await
+}
+
+/// Records the rows of a bulk load as inserts, many in each note.
+pub struct LoadRecorder {
+    txn: Txn,
+    rows: Vec<RowWrite>,
+    bytes: usize,
+}
+
+impl LoadRecorder {
+    /// Begins recording in the session's transaction `txn`. Returns `None` if it does not record the table's changes.
+    pub fn new(txn: &Txn, table: &TableDescriptor) -> Option<Self> {
+        ChangeRecorder::for_table(txn, table.id).map(|_| LoadRecorder { txn: txn.clone(), rows: Vec::new(), bytes: 0 })
+    }
+
+    /// Adds a row. Returns true if the caller must call [`LoadRecorder::flush`] now.
+    pub fn push(&mut self, key: Bytes, value: Bytes) -> SqlResult<bool> {
+        let Some(recorder) = ChangeRecorder::of(&self.txn) else { return Ok(false) };
+        self.bytes += ROW_OVERHEAD + key.len() + value.len();
+        self.rows.push(RowWrite { sequence: recorder.next_sequence(&self.txn)?, key, old: None, new: Some(value) });
+        Ok(self.bytes >= NOTE_BYTES)
+    }
+
+    /// Writes the rows added so far as a note. Call it after the last row too.
+    pub async fn flush(&mut self) -> SqlResult<()> {
+        let rows = std::mem::take(&mut self.rows);
+        self.bytes = 0;
+        if let (Some(recorder), Some(sequence)) = (ChangeRecorder::of(&self.txn), rows.first().map(|row| row.sequence))
+        {
+            recorder.note_at(&self.txn, sequence, Note::Rows(rows))?;
+        }
+        Ok(self.txn.make_room().await?)
+    }
+}
