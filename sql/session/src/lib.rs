@@ -33,9 +33,11 @@ pub mod notification;
 pub mod notify;
 mod plan;
 mod recode;
+pub mod replication_slots;
 pub mod scalar;
 pub mod sequence;
 pub mod session;
+mod setting_units;
 pub mod statement;
 mod statement_statistics;
 mod system_rows;
@@ -55,6 +57,7 @@ pub use gateway::Gateway;
 pub use login::{LoginRequest, Md5Hash, RequiredCredential, Verifier};
 pub use pg::Encoding;
 pub use session::FunctionCall;
+pub use session::replication::{CommandOutput, CommandResponse, StreamMessage, WalSender};
 pub use session::{
     CopyFormat, LocalSession, RowBatch, RowShape, Session, StatementDescription, Step, TransactionStatus,
 };

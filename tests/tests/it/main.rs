@@ -28,9 +28,11 @@ mod public_kv;
 mod recovery;
 mod refusals;
 mod regions;
+mod replication;
 mod security;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod sessions;
+mod slots;
 mod stale_reads;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod survival;

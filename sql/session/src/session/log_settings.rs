@@ -8,8 +8,8 @@ use std::time::Duration;
 /// The fraction of statements that are traced, 0 to 1.
 pub(super) const TRACE_SAMPLE_RATE: &str = "flaredb.trace_sample_rate";
 
-/// The names of the logging and tracing settings.
-pub(super) const NAMES: [&str; 9] = [
+/// The settings that ALTER SYSTEM can change: those of logging and tracing, and the limits of replication.
+pub(super) const NAMES: &[&str] = &[
     "deadlock_timeout",
     "log_connections",
     "log_disconnections",
@@ -17,8 +17,11 @@ pub(super) const NAMES: [&str; 9] = [
     "log_lock_waits",
     "log_min_duration_statement",
     "log_parameter_max_length",
+    "log_replication_commands",
     "log_statement",
+    "wal_sender_timeout",
     TRACE_SAMPLE_RATE,
+    crate::replication_slots::KEEP_TIME,
 ];
 
 /// The values of `log_statement`. Each logs the statements of its own class and of the classes before it.

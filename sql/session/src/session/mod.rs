@@ -81,6 +81,7 @@ mod read_ahead;
 mod record_functions;
 mod recording;
 mod regions;
+pub mod replication;
 mod revalidate;
 mod run;
 mod savepoint;
