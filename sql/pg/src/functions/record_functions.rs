@@ -1,11 +1,11 @@
 //! The built-in functions that return records about the catalog or the running DDL command, such as
 //! `pg_identify_object`. The session computes their rows ([`Host::rows`]).
 
-use rupg_common::{Error, Result};
+use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Record, Value, oid};
 
-use crate::{Host, parse::parsed::not_yet};
+use crate::Host;
 
 /// The `pg_proc.oid` of `pg_get_publication_tables`.
 pub(crate) const PUBLICATION_TABLES: u32 = 6119;
@@ -13,6 +13,27 @@ pub(crate) const PUBLICATION_TABLES: u32 = 6119;
 /// The `pg_proc.oid` of `pg_identify_object_as_address`, `pg_event_trigger_dropped_objects`, `pg_identify_object`,
 /// `pg_get_object_address`, `pg_event_trigger_ddl_commands` and `pg_get_publication_tables`.
 pub(crate) const OIDS: [u32; 6] = [3382, 3566, 3839, 3954, 4568, PUBLICATION_TABLES];
+
+/// The functions about replication slots: `pg_proc.oid`, name, and the system view whose columns they show, if any.
+pub const SLOT_FUNCTIONS: [(u32, &str, Option<&str>); 8] = [
+    (3099, "pg_stat_get_wal_senders", Some("pg_stat_replication")),
+    (3781, "pg_get_replication_slots", Some("pg_replication_slots")),
+    (3786, "pg_create_logical_replication_slot", None),
+    (3878, "pg_replication_slot_advance", None),
+    (4222, "pg_copy_logical_replication_slot", None),
+    (4223, "pg_copy_logical_replication_slot", None),
+    (4224, "pg_copy_logical_replication_slot", None),
+    (6169, "pg_stat_get_replication_slot", Some("pg_stat_replication_slots")),
+];
+
+/// Picks the output columns of `function` from rows of a system view. Those that only later versions have are NULL.
+fn columns_of(function: &ProcRow, view: &str, rows: crate::Rows) -> crate::Rows {
+    let columns = crate::relations::named("pg_catalog", view).map_or(&[][..], |view| &view.columns[..]);
+    let names = function.argnames.unwrap_or_default().get(function.argtypes.len()..).unwrap_or_default();
+    let places = Vec::from_iter(names.iter().map(|name| columns.iter().position(|(column, _)| column == name)));
+    let pick = |row: Vec<Value>| places.iter().map(|place| place.map_or(Value::Null, |at| row[at].clone())).collect();
+    rows.into_iter().map(pick).collect()
+}
 
 /// Returns the row of a built-in function with the signature that it has in PostgreSQL 15.
 pub(crate) fn signature(row: &ProcRow) -> ProcRow {
@@ -31,13 +52,18 @@ pub(crate) fn signature(row: &ProcRow) -> ProcRow {
 
 /// Runs one of the functions in [`OIDS`], and returns its records.
 pub(crate) fn call(function: u32, arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
-    // The analyser finds the form of PostgreSQL 16, which has other arguments and columns.
+    // A call with VARIADIC or with several names resolves to the form of PostgreSQL 16.
     if matches!((function, arguments), (PUBLICATION_TABLES, [Value::Array(_)])) {
-        return Err(not_yet("the function pg_get_publication_tables"));
+        let message = "function pg_get_publication_tables(text[]) does not exist";
+        return Err(Error::new(SqlState::UNDEFINED_FUNCTION, message));
     }
     let row = builtin::proc_by_oid(function).map(signature);
     let row = row.ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
     let types = row.allargtypes.unwrap_or_default().get(row.argtypes.len()..).unwrap_or_default();
     let record = |values: Vec<Value>| Value::Record(Box::new(Record::new(types.to_vec(), values)));
-    Ok(host.rows(row.name, arguments)?.into_iter().map(record).collect())
+    let mut rows = host.rows(row.name, arguments)?;
+    if let Some((_, _, Some(view))) = SLOT_FUNCTIONS.iter().find(|(oid, ..)| *oid == function) {
+        rows = columns_of(&row, view, rows);
+    }
+    Ok(rows.into_iter().map(record).collect())
 }
