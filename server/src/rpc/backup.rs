@@ -76,4 +76,13 @@ impl Backup for Services {
         let finished = self.gateway()?.finish_restore(Timestamp(ts), &unpacked(content).await?).await;
         done(finished.inspect(|()| tracing::info!(backup = ts, "a restore has finished")))
     }
+
+    type RestoreDatabaseStream = super::call_streams::Answers<proto::wire::RestoreDatabaseResponse>;
+
+    async fn restore_database(
+        &self,
+        request: Request<tonic::Streaming<proto::wire::RestoreDatabaseRequest>>,
+    ) -> Answer<Self::RestoreDatabaseStream> {
+        Ok(Response::new(super::restore_database::start(self.gateway()?, &self.tasks, request.into_inner())))
+    }
 }

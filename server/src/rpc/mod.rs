@@ -20,6 +20,7 @@ mod call_streams;
 pub mod client;
 mod incoming;
 mod public_kv;
+mod restore_database;
 mod samples;
 pub mod server;
 pub mod services;

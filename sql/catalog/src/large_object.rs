@@ -106,6 +106,11 @@ pub fn metadata_key(database: u32, oid: u32) -> Bytes {
     key(database, METADATA, &[oid])
 }
 
+/// Returns whether a key of a database's large objects holds [`Metadata`], as opposed to a page or a comment.
+pub fn is_metadata_key(key: &[u8]) -> bool {
+    proto::keyspace::split_prefix(key).is_some_and(|(_, _, index, _)| index == METADATA)
+}
+
 /// Returns the number in a key that has `skipped` further numbers after it.
 fn number_in(key: &[u8], skipped: usize) -> SqlResult<u32> {
     let bytes = key.rchunks_exact(4).nth(skipped).unwrap_or_default();

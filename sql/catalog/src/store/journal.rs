@@ -27,6 +27,9 @@ const SLOTS: u64 = 128;
 /// The maximum size of one entry in the journal of catalog changes, in bytes. After a larger change, SQL nodes reload
 /// the whole catalog.
 const MAX_ENTRY_BYTES: usize = 256 << 10;
+/// The system tables that hold the catalog's records, in the order of loading. Objects precede tables, because a table's
+/// expressions may call functions.
+const RECORD_TABLES: [u32; 5] = [OBJECTS, DESCRIPTORS, SEQUENCES, ROLES, PROTECTIONS];
 
 /// The key of a record, and its new bytes. `None`: the record is deleted.
 #[derive(Clone, PartialEq, Message)]
@@ -63,6 +66,23 @@ impl RecordWrite {
             _ => return Err(corrupt(WHAT)),
         })
     }
+}
+
+/// Builds the catalog of all databases from the keys and values of the system tables, as a backup has them. Ignores the
+/// rows of other tables. Fails with XX001 if a record is damaged.
+pub fn catalog_of<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> SqlResult<CatalogSnapshot> {
+    let mut records = Vec::new();
+    for (key, value) in rows {
+        let table = split_prefix(key).filter(|(keyspace, ..)| *keyspace == SQL_KEYSPACE).map(|(_, table, ..)| table);
+        if let Some(rank) = RECORD_TABLES.iter().position(|known| Some(*known) == table) {
+            let stored = RecordWrite { key: Bytes::copy_from_slice(key), value: Some(Bytes::copy_from_slice(value)) };
+            records.push((rank, stored.decode()?));
+        }
+    }
+    records.sort_by_key(|(rank, _)| *rank);
+    let mut catalog = CatalogSnapshot::default();
+    records.into_iter().for_each(|(_, record)| catalog.apply(record));
+    Ok(catalog)
 }
 
 /// Returns the key under which the journal of catalog changes stores the entry for a catalog version.
@@ -143,8 +163,7 @@ impl Update {
 
     async fn whole(txn: &Txn, version: u64) -> SqlResult<Self> {
         let mut records = Vec::new();
-        // Load objects before tables, because a table's expressions may call functions.
-        for table in [OBJECTS, DESCRIPTORS, SEQUENCES, ROLES, PROTECTIONS] {
+        for table in RECORD_TABLES {
             let mut scan = txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, table, 0), ..Default::default() });
             while let Some(page) = scan.next_page().await? {
                 for (key, value) in page.rows {

@@ -343,6 +343,11 @@ async fn newest(txn: &Txn, known: &Sequence) -> SqlResult<Sequence> {
     }
 }
 
+/// Returns the key under which a sequence's state is stored. The key is absent until the sequence is first used.
+pub fn sequence_value_key(sequence: &crate::SequenceDescriptor) -> Bytes {
+    id_key(SEQUENCE_VALUES, sequence.value_id)
+}
+
 /// Returns the stored state of a sequence, in which all reserved values count as used. To count only the values that
 /// were handed out, use [`current_value`].
 pub async fn sequence_value(txn: &Txn, sequence: &Sequence) -> SqlResult<Value> {

@@ -8,8 +8,9 @@ use crate::{catalog::types, extensions::base_type, oids::PG_CATALOG};
 /// The size of one dimension's header (length and lower bound) in an array's binary format.
 const DIMENSION_BYTES: usize = 8;
 
-/// Replaces each oid embedded in `bytes`, the binary form of a value of type `of`, with `new_oid(oid)`. Used when a
-/// database is copied. Returns `None` for malformed bytes. Domain constraints are not checked.
+/// Replaces each oid embedded in `bytes`, the binary form of a value, with `new_oid(oid)`. Used when a database is
+/// copied. `of` is the value's type in the copy; the original's types need not exist any more. Returns `None` for
+/// malformed bytes. Domain constraints are not checked.
 pub fn renumber(of: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
     let (row, rest) = (types::row(of)?, &mut bytes);
     let element = match row.kind {
@@ -18,7 +19,7 @@ pub fn renumber(of: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> 
         b'c' => {
             for _ in 0..word(rest, &|count| count)? {
                 let field = word(rest, new_oid)?;
-                item(field, rest, new_oid)?;
+                item(new_oid(field), rest, new_oid)?;
             }
             return Some(());
         }

@@ -224,22 +224,10 @@ impl<'a> Copier<'a> {
     /// Copies all rows of a snapshot.
     pub(super) async fn copy(&mut self, reader: &Txn) -> SqlResult<()> {
         let client = self.gateway.client();
-        let xmin = Xmin::of_writer(reader);
-        let mut writer =
-            BulkWriter::new(client.clone(), self.target.clone(), xmin, &self.gateway.spill_space(self.backend));
+        let mut writer = self.writer(Xmin::of_writer(reader));
         let mut scan = reader.scan(ScanOptions { range: self.old.rows(), ..Default::default() });
         while let Some(page) = scan.next_page().await? {
-            if !page.rows.is_empty() {
-                self.note().await?;
-            }
-            for (key, value) in &page.rows {
-                let made = self.converted(key, value).await?;
-                if self.keeps_xmin {
-                    writer.set_xmin(Xmin::of_row(value)?);
-                }
-                writer.push(&made, &self.evaluator).await.map_err(not_created)?;
-            }
-            self.backend.progresses(page.rows.len(), 0);
+            self.copy_rows(&mut writer, &page.rows).await?;
         }
         for (source, left) in self.sources.iter().zip(&self.drawn) {
             // If the sequence was created together with the new column, no other transaction can have used it. So
@@ -251,6 +239,28 @@ impl<'a> Copier<'a> {
             }
         }
         writer.finish().await.map_err(not_created)
+    }
+
+    /// Returns a writer for [`Copier::copy_rows`]. Rows that do not keep their own `xmin` get this one.
+    pub(super) fn writer(&self, xmin: Xmin) -> BulkWriter {
+        let space = self.gateway.spill_space(self.backend);
+        BulkWriter::new(self.gateway.client().clone(), self.target.clone(), xmin, &space)
+    }
+
+    /// Converts the stored keys and values of some rows of the old table, and adds them to `writer`.
+    pub(super) async fn copy_rows(&mut self, writer: &mut BulkWriter, rows: &[(Bytes, Bytes)]) -> SqlResult<()> {
+        if !rows.is_empty() {
+            self.note().await?;
+        }
+        for (key, value) in rows {
+            let made = self.converted(key, value).await?;
+            if self.keeps_xmin {
+                writer.set_xmin(Xmin::of_row(value)?);
+            }
+            writer.push(&made, &self.evaluator).await.map_err(not_created)?;
+        }
+        self.backend.progresses(rows.len(), 0);
+        Ok(())
     }
 
     /// Records the key range of the rewritten table for cleanup, so that it is deleted if this node dies. Must be

@@ -204,7 +204,7 @@ fn check_logins(before: &Roles, now: &Roles) -> SqlResult<Option<SqlError>> {
     Ok(turned(before, now))
 }
 
-fn put(pending: &mut PendingDdl, mut roles: Roles) {
+pub(super) fn put(pending: &mut PendingDdl, mut roles: Roles) {
     if roles.secret.is_empty() {
         // Generate a random secret. Two version 4 UUIDs provide 244 random bits.
         roles.secret = Bytes::from([Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()].concat());

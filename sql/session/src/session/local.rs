@@ -38,7 +38,7 @@ impl LocalSession {
         LocalSession { thread: SessionThread::in_lockstep(), ..self }
     }
 
-    async fn call<T: Send + 'static>(
+    pub(super) async fn call<T: Send + 'static>(
         &mut self,
         method: impl FnOnce(&mut Session) -> BoxFuture<'_, SqlResult<T>> + Send + 'static,
     ) -> SqlResult<T> {

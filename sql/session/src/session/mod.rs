@@ -54,6 +54,7 @@ mod create_as;
 mod cumulative_statistics;
 mod current_of;
 mod cursor;
+mod database_copy;
 mod dry_run;
 mod evaluator;
 mod event_triggers;

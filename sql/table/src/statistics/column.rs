@@ -317,6 +317,17 @@ pub async fn convert(client: &Client, old: &Table, new: u32, conversions: &[(u32
     commit(&txn).await
 }
 
+/// Converts a table's stored records for a copy of its database, in which each oid has become `new_oid(oid)`.
+pub fn renumbered(stored: &[u8], new_oid: &dyn Fn(u32) -> u32) -> SqlResult<Bytes> {
+    let TableRecord { mut columns } = record::record_of(stored)?;
+    columns.retain_mut(|own| {
+        (own.index, own.type_oid) = (new_oid(own.index), new_oid(own.type_oid));
+        own.type_versions.iter_mut().step_by(2).for_each(|oid| *oid = new_oid(*oid as u32).into());
+        own.distribution.renumber_oids(own.type_oid, new_oid).is_some()
+    });
+    Ok(record::versioned(&TableRecord { columns }))
+}
+
 /// Copies the records of tables that get new storage ids, unless [`convert`] has done so. Each of `moves` has the old
 /// id and the new one.
 pub async fn copy(client: &Client, moves: &[(u32, u32)]) -> SqlResult<()> {

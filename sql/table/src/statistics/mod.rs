@@ -456,6 +456,11 @@ impl Statistics {
         column::commit(&txn).await
     }
 
+    /// Draws a sample of a table's committed rows, in the form in which it is stored.
+    pub async fn draw_sample(&self, table: &Table) -> SqlResult<SortedRun> {
+        Ok(self.draw(std::slice::from_ref(table), None).await?.finish(table)?.1)
+    }
+
     /// Draws one sample from the rows of all `tables`.
     async fn draw(&self, tables: &[Table], job: Option<&Job>) -> SqlResult<Sampler> {
         let (reader, mut sampler) = (self.client.begin().await?, Sampler::default());

@@ -1,6 +1,6 @@
 //! Statements about databases. CREATE and DROP DATABASE cannot run in a transaction block.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use catalog::{
     access::{Securable, denied},
@@ -12,7 +12,7 @@ use proto::wire::SignalRequest;
 
 use super::UtilityStatement;
 use crate::{
-    ddl::{authorize, database, template},
+    ddl::{authorize, database, database_copy::{Original, OriginalKind}},
     session::{Session, command::SchemaStatement, portal::RunningStatement},
 };
 
@@ -83,12 +83,9 @@ impl Session {
             };
             self.leave_database(&template.name, false).await.map_err(in_use)?;
         }
-        let (gateway, backend, guard) = (Arc::clone(&self.gateway), Arc::clone(&self.backend), self.guard());
-        let (all, new) = (self.catalog.current(), self.snapshot().database(name)?);
-        if let Some(pending) = self.open(false)?.pending.as_mut().map(Arc::make_mut) {
-            guard.run(Box::pin(template::copy((&gateway, &backend), pending, &all, (&template, &new)))).await?;
-        }
-        self.commit().await
+        let (all, mut records) = (self.catalog.current(), self.gateway.client().begin().await?);
+        let original = Original { all: &all, database: &template, kind: OriginalKind::Template };
+        Box::pin(self.copy_database(name, original, &mut records)).await.map(drop)
     }
 
     /// Waits until no other session uses a database; `force` terminates them. Fails with 55006 after `PATIENCE`.

@@ -1,8 +1,7 @@
-//! CREATE DATABASE … TEMPLATE (PostgreSQL manual, 23.3): a copy of all objects and rows of a database.
+//! Gives the objects of a copied database new ids.
 //!
 //! Object ids are unique across all databases, and oids are derived from them. So each copied object gets a new id, in
-//! the old order. Oids within stored values of user-defined types are renumbered too. The new database becomes visible
-//! in one commit.
+//! the old order. Oids within stored values of user-defined types are renumbered too.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,40 +9,31 @@ use std::{
 };
 
 use catalog::{
-    CatalogSnapshot, Database, ObjectDescriptor, SequenceDescriptor, TableDescriptor,
-    access::Securable,
+    CatalogSnapshot, ObjectDescriptor, SequenceDescriptor, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
-    database,
-    descriptor::TEMPORARY,
     error::{SqlError, SqlResult},
-    protection::{Protection, ProtectionChange},
-    store,
+    protection::Protection,
     types::{ColumnType, Datum, PgType},
-    user_types,
 };
 use pg::{ObjectKind, oids};
 
-use super::{
-    PendingDdl,
-    rewrite::{Copier, Rewrite, Source},
-};
-use crate::{backend::Backend, gateway::Gateway};
+use crate::{ddl::rewrite::Source, gateway::Gateway};
 
-/// Maps each object id of the template database to the id of its copy.
-struct Renumbering(BTreeMap<u32, u32>);
+/// Maps each object id of the original database to the id of its copy.
+pub(super) struct Renumbering(BTreeMap<u32, u32>);
 
 impl Renumbering {
-    async fn new(gateway: &Gateway, template: &CatalogSnapshot) -> SqlResult<Self> {
-        let tables = template.tables().flat_map(|table| table.member_ids().chain([table.id]));
-        let policies = template.tables().flat_map(|table| template.policies_of(table.id)).map(|policy| policy.id);
-        let sequences = template.sequences().map(|sequence| sequence.id);
-        let objects = template.objects().filter(|object| object.kind != ObjectKind::Database).map(|object| object.id);
+    pub async fn new(gateway: &Gateway, original: &CatalogSnapshot) -> SqlResult<Self> {
+        let tables = original.tables().flat_map(|table| table.member_ids().chain([table.id]));
+        let policies = original.tables().flat_map(|table| original.policies_of(table.id)).map(|policy| policy.id);
+        let sequences = original.sequences().map(|sequence| sequence.id);
+        let objects = original.objects().filter(|object| object.kind != ObjectKind::Database).map(|object| object.id);
         let old = BTreeSet::from_iter(tables.chain(policies).chain(sequences).chain(objects));
         let first = if old.is_empty() { 0 } else { gateway.new_ids(old.len() as u32).await? };
         Ok(Renumbering(old.into_iter().zip(first..).collect()))
     }
 
-    fn id(&self, id: u32) -> u32 {
+    pub fn id(&self, id: u32) -> u32 {
         self.0.get(&id).copied().unwrap_or(id)
     }
 
@@ -51,7 +41,7 @@ impl Renumbering {
         ids.into_iter().for_each(|id| *id = self.id(*id));
     }
 
-    fn oid(&self, oid: u32) -> u32 {
+    pub fn oid(&self, oid: u32) -> u32 {
         match (oids::object_of(oid), oids::table_of(oid)) {
             (Some(id), _) => oid - oids::oid_of_relation(id) + oids::oid_of_relation(self.id(id)),
             (_, Some(id)) => oid - oids::oid_of(id) + oids::oid_of(self.id(id)),
@@ -70,7 +60,7 @@ impl Renumbering {
         }
     }
 
-    fn object(&self, mut object: ObjectDescriptor) -> ObjectDescriptor {
+    pub fn object(&self, mut object: ObjectDescriptor) -> ObjectDescriptor {
         self.renumber(object.tables.iter_mut().chain(&mut object.objects).chain(&mut object.rule_of));
         self.renumber(object.extension.iter_mut().chain([&mut object.id]));
         object.statements.iter_mut().for_each(|text| *text = pg::aliases::renumber(text, |id| self.id(id)));
@@ -81,12 +71,12 @@ impl Renumbering {
         object
     }
 
-    fn sequence(&self, mut sequence: SequenceDescriptor) -> SequenceDescriptor {
+    pub fn sequence(&self, mut sequence: SequenceDescriptor) -> SequenceDescriptor {
         self.renumber(sequence.owner.iter_mut().map(|owner| &mut owner.table).chain([&mut sequence.id]));
         SequenceDescriptor { value_id: sequence.id, published: false, ..sequence }
     }
 
-    fn table(&self, old: &TableDescriptor) -> TableDescriptor {
+    pub fn table(&self, old: &TableDescriptor) -> TableDescriptor {
         let mut table = TableDescriptor { id: self.id(old.id), storage_id: self.id(old.id), ..old.clone() };
         for column in &mut table.columns {
             self.renumber(&mut column.sequence);
@@ -142,7 +132,7 @@ impl Renumbering {
         table
     }
 
-    fn protection(&self, mut protection: Protection) -> Protection {
+    pub fn protection(&self, mut protection: Protection) -> Protection {
         for policy in &mut protection.policies {
             self.renumber(policy.using.iter_mut().chain(&mut policy.check).chain([&mut policy.id]));
         }
@@ -150,7 +140,7 @@ impl Renumbering {
     }
 
     /// Returns how to copy the column at position `at`: unchanged, or with the oids in its values renumbered.
-    fn source(self: &Arc<Self>, at: usize, from: ColumnType, to: ColumnType) -> Source {
+    pub fn source(self: &Arc<Self>, at: usize, from: ColumnType, to: ColumnType) -> Source {
         if from == to && !from.pg_type.is_named() {
             return Source::Column(at);
         }
@@ -159,8 +149,8 @@ impl Renumbering {
             Datum::Oid(oid) => Ok(Datum::Oid(renumbering.oid(*oid))),
             Datum::Other(bytes) => {
                 let mut bytes = bytes.to_vec();
-                pg::embedded_oids::renumber(from.pg_type.oid(), &mut bytes, &|oid| renumbering.oid(oid)).ok_or_else(
-                    || SqlError::unsupported(format!("a template with values of type {}", to.sql_name())),
+                pg::embedded_oids::renumber(to.pg_type.oid(), &mut bytes, &|oid| renumbering.oid(oid)).ok_or_else(
+                    || SqlError::unsupported(format!("a copy of a database with values of type {}", to.sql_name())),
                 )?;
                 Ok(Datum::Other(bytes.into()))
             }
@@ -168,65 +158,4 @@ impl Renumbering {
         };
         Source::Mapped(at, Arc::new(mapped))
     }
-}
-
-/// Copies the template database into the database `new`, which `pending` has created. `all` is the catalog of all
-/// databases. The caller must make sure that no session is using the template.
-pub async fn copy(
-    (gateway, backend): (&Gateway, &Backend),
-    pending: &mut PendingDdl,
-    all: &CatalogSnapshot,
-    (template, new): (&Database, &Database),
-) -> SqlResult<()> {
-    let (old, mut copy) = (all.of_database(template.id), all.of_database(new.id));
-    pending.catalog.object(new.id).into_iter().for_each(|database| copy.put_object(Arc::clone(database)));
-    old.tables().try_for_each(|table| table.check_collator_versions())?;
-    let ids = Arc::new(Renumbering::new(gateway, &old).await?);
-    let (reader, stored) = (gateway.client().begin().await?, |schema: &str| database::stored(new.id, schema));
-    if !catalog::large_object::LargeObjects::new(reader.clone(), template.id).is_empty().await? {
-        return Err(SqlError::unsupported("a template with large objects"));
-    }
-    let is_kept = |schema: &str| !schema.starts_with(TEMPORARY);
-    for object in old.objects().filter(|object| object.kind != ObjectKind::Database && is_kept(&object.schema)) {
-        let object = Arc::new(ids.object(ObjectDescriptor::clone(object)));
-        pending.changes.namesakes.insert(object.id);
-        pending
-            .changes
-            .put_objects
-            .push(Arc::new(ObjectDescriptor { schema: stored(&object.schema), ..(*object).clone() }));
-        copy.put_object(object);
-    }
-    // Adding a table to the catalog `copy` resolves the functions that its expressions call.
-    old.tables().filter(|table| is_kept(&table.schema)).for_each(|table| copy.put(Arc::new(ids.table(table))));
-    [&old, &copy].into_iter().for_each(user_types::learn);
-    for sequence in old.sequences().filter(|sequence| is_kept(&sequence.schema)) {
-        let value = store::sequence_value(&reader, sequence).await?;
-        let sequence =
-            Arc::new(SequenceDescriptor { schema: stored(&sequence.schema), ..ids.sequence((**sequence).clone()) });
-        store::set_value(gateway.client(), &sequence, value.last, value.called).await?;
-        pending.changes.put_sequences.push(sequence);
-    }
-    for table in Vec::from_iter(old.tables().filter(|table| is_kept(&table.schema))) {
-        let made = copy.by_id(ids.id(table.id)).ok_or_else(|| SqlError::internal("a copied table is missing"))?;
-        let source = |at: usize| ids.source(at, table.columns[at].column_type, made.columns[at].column_type);
-        let (sources, mut made) = (Vec::from_iter((0..table.columns.len()).map(source)), (**made).clone());
-        for (at, source) in sources.iter().enumerate() {
-            made.columns[at].missing = super::rewrite::missing_value(&table.columns[at], &made.columns[at], source)?;
-        }
-        let rewrite = Rewrite { new: made.clone(), sources, checks: Vec::new() };
-        pending.unpublished.push(made.storage_id);
-        pending.changes.expected.insert(table.id, table.version);
-        pending.changes.put.push(Arc::new(TableDescriptor { schema: stored(&made.schema), ..made }));
-        let settings = catalog::types::FormatSettings::default();
-        Copier::new((gateway, backend), table, rewrite, settings.clone(), &settings).copy(&reader).await?;
-    }
-    for ((_, oid), protection) in all.protections().iter().filter(|((scope, _), _)| *scope == template.id) {
-        let after = Some(Arc::new(ids.protection(Protection::clone(protection))));
-        pending.changes.protections.insert((new.id, ids.oid(*oid)), ProtectionChange { before: None, after });
-    }
-    // The new database inherits the template's default privileges. They are stored with the database's own ACL, which
-    // the loop above does not copy.
-    let (defaults, own) = (all.protection(&Securable::database(template)).defaults.clone(), Securable::database(new));
-    pending.protect(&own, Protection { defaults, ..Protection::clone(&pending.catalog.protection(&own)) });
-    Ok(())
 }

@@ -1,0 +1,101 @@
+//! The node's side of the call RestoreDatabase. The node reads the backup through its caller, which has the files.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{
+    SinkExt, StreamExt,
+    channel::mpsc::{Sender, channel},
+    stream::{self, BoxStream},
+};
+use platform::clock::{Tasks, on_thread};
+use proto::{
+    KeyRange,
+    wire::{
+        RestoreDatabaseRequest, RestoreDatabaseResponse,
+        restore_database_request::{Names, Step as RequestStep},
+        restore_database_response::{Outcome, Step, Wanted},
+    },
+};
+use session::{
+    Gateway, SqlError, SqlResult, SqlState,
+    ddl::database_copy::{RecordSource, Records},
+};
+use tonic::{Status, Streaming};
+
+use super::{call_streams::Answers, services::sql_status};
+use crate::backup::format;
+
+type Responses = Sender<Result<RestoreDatabaseResponse, Status>>;
+
+/// The backup that the caller of RestoreDatabase reads for this node.
+struct RemoteBackup {
+    requests: Streaming<RestoreDatabaseRequest>,
+    responses: Responses,
+}
+
+fn disconnected() -> SqlError {
+    SqlError::new(SqlState::CONNECTION_FAILURE, "flaredb restore has stopped sending the backup")
+}
+
+impl RemoteBackup {
+    async fn receive(&mut self) -> SqlResult<RequestStep> {
+        self.requests.message().await.ok().flatten().and_then(|request| request.step).ok_or_else(disconnected)
+    }
+
+    /// Asks for the ranges `wanted`, if there are any. Returns the next records, or `None` at the end of the ranges.
+    async fn next_records(&mut self, wanted: Option<Vec<KeyRange>>) -> SqlResult<Option<Records>> {
+        if let Some(ranges) = wanted {
+            let step = Some(Step::Wanted(Wanted { ranges: ranges.iter().map(Into::into).collect() }));
+            self.responses.send(Ok(RestoreDatabaseResponse { step })).await.map_err(|_| disconnected())?;
+        }
+        let content: Bytes = match self.receive().await? {
+            RequestStep::Content(content) => content,
+            RequestStep::End(_) => return Ok(None),
+            RequestStep::Names(_) => return Err(disconnected()),
+        };
+        let run = on_thread(move || format::unpack(&content)).await;
+        let run = run.map_err(|error| SqlError::new(SqlState::DATA_CORRUPTED, error.to_string()))?;
+        Ok(Some(run.rows().map(|(key, value)| (run.bytes().slice_ref(key), run.bytes().slice_ref(value))).collect()))
+    }
+}
+
+impl RecordSource for RemoteBackup {
+    fn read(&mut self, ranges: Vec<KeyRange>) -> BoxStream<'_, SqlResult<Records>> {
+        stream::try_unfold((self, Some(ranges)), |(backup, wanted)| async move {
+            let records = backup.next_records(wanted).await;
+            records.map(|records| records.map(|records| (records, (backup, None))))
+        })
+        .boxed()
+    }
+}
+
+async fn restore(gateway: Arc<Gateway>, mut backup: RemoteBackup) -> Result<RestoreDatabaseResponse, Status> {
+    let RequestStep::Names(Names { database, new_name }) = backup.receive().await.map_err(sql_status)? else {
+        return Err(Status::invalid_argument("the first message must name the database"));
+    };
+    tracing::info!(database, new_name, "the restore of a database begins");
+    let created_roles = gateway.restore_database(Box::new(backup), database, new_name).await.map_err(sql_status)?;
+    Ok(RestoreDatabaseResponse { step: Some(Step::Outcome(Outcome { created_roles })) })
+}
+
+/// Starts the restore, and returns the call's responses. The restore runs in a task of its own, so that it rolls back
+/// in an orderly way when the caller goes away.
+pub(super) fn start(
+    gateway: &Arc<Gateway>,
+    tasks: &Tasks,
+    requests: Streaming<RestoreDatabaseRequest>,
+) -> Answers<RestoreDatabaseResponse> {
+    let (mut responses, receiver) = channel(0);
+    let (gateway, backup) = (Arc::clone(gateway), RemoteBackup { requests, responses: responses.clone() });
+    tasks.run("restore of a database", async move {
+        let outcome = restore(gateway, backup).await;
+        match &outcome {
+            Ok(_) => tracing::info!("the restore of a database has finished"),
+            Err(status) => tracing::warn!(error = status.message(), "the restore of a database has failed"),
+        }
+        // If the caller is gone, only the log has the outcome.
+        let _ = responses.send(outcome).await;
+    });
+    receiver.boxed()
+}
