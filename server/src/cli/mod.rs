@@ -44,6 +44,9 @@ enum Command {
     Backup(backup::BackupOptions),
     /// Restores a backup into a new cluster of any size. May be repeated after a failure.
     Restore(backup::RestoreOptions),
+    /// Moves a database from PostgreSQL into a cluster, while its application goes on writing. May be repeated after a
+    /// failure.
+    Migrate(tools::migrate::MigrateOptions),
     /// Runs a test workload against a database, and checks the recorded transactions for anomalies.
     Workload(WorkloadOptions),
     /// Collects diagnostics for a bug report.
@@ -65,6 +68,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Cert(options) => cert::run(options),
         Command::Backup(options) => remote::print(backup::run(options)),
         Command::Restore(options) => remote::print(backup::restore(options)),
+        Command::Migrate(options) => tools::migrate::run(options),
         Command::Workload(options) => workload::run(options),
     }
 }
@@ -97,6 +101,7 @@ mod tests {
             "flaredb ctl --endpoint h:1 pd leader",
             "flaredb ctl cluster finalize-upgrade",
             "flaredb debug bundle --endpoint h:1 --out f",
+            "flaredb migrate --from postgresql://h/shop --to h:1 --cut-over --quiet-seconds 5",
             "flaredb generate completions bash",
             "flaredb generate man --out d",
             "flaredb workload init bank --dsn h:1,i:1 --dsn host=h",

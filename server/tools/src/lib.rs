@@ -3,6 +3,7 @@
 //! ```text
 //!   ctl       ── remote ── admin gRPC ──► a node      prints through output, as a table or as JSON
 //!   workload  ── PostgreSQL wire ───────► a node      records histories, which `history` checks; runs TPC-C
+//!   migrate   ── postgres_client ───────► both        moves a database from PostgreSQL into a cluster
 //!   cert      ── files                                makes the certificates of a cluster
 //! ```
 //!
@@ -12,7 +13,9 @@
 pub mod cert;
 pub mod ctl;
 pub mod debug;
+pub mod migrate;
 pub mod output;
+pub mod postgres_client;
 pub mod progress;
 pub mod remote;
 pub mod workload;

@@ -1,0 +1,182 @@
+//! The cut-over: copies what the subscription does not carry, and compares all tables.
+//!
+//! It takes no lock at the source, so it cannot stop a late write. It notices one instead. The subscription is disabled,
+//! so every change of a published table stays in the slot. The other tables are read once more at the end.
+
+use std::pin::pin;
+
+use anyhow::{Context, bail};
+use futures::{SinkExt, TryStreamExt};
+use postgres_protocol::escape::escape_literal;
+use tokio_postgres::error::SqlState;
+
+use super::{
+    comparison::{self, Checksum, ChecksumBuilder},
+    servers::{Source, Target, texts},
+    subscription::Subscription,
+    tables::{self, Table},
+};
+
+/// The bytes of a large object that are copied at a time.
+const CHUNK_BYTES: i32 = 1 << 20;
+
+/// Selects the next large objects after the oid `$1`, each with the statements that create it.
+const LARGE_OBJECTS: &str = "
+    SELECT m.oid, concat_ws('; ',
+        format('SELECT lo_create(%s); ALTER LARGE OBJECT %1$s OWNER TO %s', m.oid, lomowner::regrole),
+        format('COMMENT ON LARGE OBJECT %s IS ', m.oid) || quote_literal(obj_description(m.oid, 'pg_largeobject')),
+        (SELECT string_agg(format('GRANT %s ON LARGE OBJECT %s TO %s%s', privilege_type, m.oid,
+                                  CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END,
+                                  CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END), '; ')
+         FROM aclexplode(lomacl) WHERE grantee <> lomowner))
+    FROM pg_largeobject_metadata m WHERE m.oid > $1 ORDER BY m.oid LIMIT 1000";
+
+/// Returns whether a transaction of the source's database has written something and not ended yet.
+pub(super) async fn has_open_writers(source: &Source) -> anyhow::Result<bool> {
+    let query = "SELECT '' FROM pg_stat_activity
+                 WHERE datname = current_database() AND backend_xid IS NOT NULL AND usesysid IS NOT NULL
+                 UNION ALL SELECT '' FROM pg_prepared_xacts WHERE database = current_database()";
+    Ok(!texts(&source.client, query).await?.is_empty())
+}
+
+async fn was_written(source: &Source, subscription: &Subscription<'_>) -> anyhow::Result<bool> {
+    Ok(has_open_writers(source).await? || subscription.has_unapplied_changes().await?)
+}
+
+/// Disables the subscription, and makes the target equal to the source. Returns `false` if the source was written
+/// meanwhile, and fails if the tables differ for another reason. It can be repeated.
+pub(super) async fn run(
+    source: &Source,
+    target: &Target,
+    subscription: &Subscription<'_>,
+    all: &[Table],
+) -> anyhow::Result<bool> {
+    subscription.disable().await?;
+    if was_written(source, subscription).await? {
+        return Ok(false);
+    }
+    println!("Cutting over: copying the rest, and comparing {} tables.", all.len());
+    let (published, others): (Vec<&Table>, Vec<&Table>) = all.iter().partition(|table| table.obstacle.is_none());
+    let mut copies = Vec::new();
+    for table in &others {
+        copies.push(copy_table(source, target, table).await.with_context(|| format!("copying {}", table.name))?);
+    }
+    copy_large_objects(source, target).await.context("copying the large objects")?;
+    refresh_materialized_views(source, target).await?;
+    let (mut rows, mut differences) = (0, Vec::new());
+    for table in published.into_iter().chain(others.iter().copied()) {
+        let (theirs, ours) = comparison::checksums(source, target, table).await?;
+        rows += theirs.rows;
+        if theirs != ours {
+            differences.push(format!("{}: {} rows at the source, {} in the cluster", table.name, theirs.rows, ours.rows));
+        }
+    }
+    for (table, copy) in others.into_iter().zip(copies) {
+        if comparison::checksum(&source.client, table, &table.written_columns).await? != copy {
+            return Ok(false);
+        }
+    }
+    copy_sequences(source, target).await?;
+    if was_written(source, subscription).await? {
+        return Ok(false);
+    }
+    if !differences.is_empty() {
+        bail!(
+            "these tables differ, so the migration is not complete:\n  {}\n\
+             Mend them and run the command again, or start again with --restart",
+            differences.join("\n  ")
+        );
+    }
+    println!("All {} tables are equal, with {rows} rows.", all.len());
+    Ok(true)
+}
+
+/// Replaces the rows of a table in the target, in one transaction. Returns the checksum of what the source has sent.
+async fn copy_table(source: &Source, target: &Target, table: &Table) -> anyhow::Result<Checksum> {
+    let (name, columns) = (table.name.quoted(), &table.written_columns);
+    let list = if columns.is_empty() { String::new() } else { format!("({columns})") };
+    target.client.batch_execute("BEGIN").await?;
+    let mut checksum = ChecksumBuilder::default();
+    let copy = async {
+        // TRUNCATE is refused for a table that a foreign key references.
+        target.client.batch_execute(&format!("DELETE FROM ONLY {name}")).await?;
+        let mut input = pin!(source.client.copy_out(&format!("COPY {name} {list} TO STDOUT")).await?);
+        let mut output = pin!(target.client.copy_in(&format!("COPY {name} {list} FROM STDIN")).await?);
+        while let Some(data) = input.try_next().await? {
+            checksum.update(&data);
+            output.feed(data).await?;
+        }
+        output.finish().await
+    };
+    let outcome = copy.await;
+    let end = target.client.batch_execute(if outcome.is_ok() { "COMMIT" } else { "ROLLBACK" }).await;
+    outcome?;
+    end?;
+    Ok(checksum.finish())
+}
+
+/// Replaces the target's large objects.
+async fn copy_large_objects(source: &Source, target: &Target) -> anyhow::Result<()> {
+    target.client.batch_execute("SELECT count(lo_unlink(oid)) FROM pg_largeobject_metadata").await?;
+    let read = source.client.prepare("SELECT lo_get($1, $2, $3)").await?;
+    let write = target.client.prepare("SELECT lo_put($1, $2, $3)").await?;
+    let mut oid = 0_u32;
+    loop {
+        let rows = source.client.query(LARGE_OBJECTS, &[&oid]).await?;
+        if rows.is_empty() {
+            return Ok(());
+        }
+        for row in rows {
+            oid = row.try_get(0)?;
+            target.client.batch_execute(row.try_get(1)?).await?;
+            for offset in (0_i64..).step_by(CHUNK_BYTES as usize) {
+                let chunk: Vec<u8> = source.client.query_one(&read, &[&oid, &offset, &CHUNK_BYTES]).await?.try_get(0)?;
+                if !chunk.is_empty() {
+                    target.client.execute(&write, &[&oid, &offset, &chunk]).await?;
+                }
+                if chunk.len() < CHUNK_BYTES as usize {
+                    break;
+                }
+            }
+        }
+    }
+}
+
+/// Fills the materialized views that have rows at the source.
+async fn refresh_materialized_views(source: &Source, target: &Target) -> anyhow::Result<()> {
+    /// A view's query runs with the settings of the application's sessions.
+    const REFRESH: &str = "SET LOCAL search_path TO DEFAULT; SET LOCAL TimeZone TO DEFAULT; SET LOCAL row_security = on;
+                           REFRESH MATERIALIZED VIEW";
+    let mut waiting = tables::shared_relations(source, target, "c.relkind = 'm' AND c.relispopulated").await?;
+    for view in &waiting {
+        target.client.batch_execute(&format!("{REFRESH} {} WITH NO DATA", view.quoted())).await?;
+    }
+    // A view that reads an empty one fails, and waits for the next round. That finds the order even where a function
+    // hides the dependency.
+    while !waiting.is_empty() {
+        let count = waiting.len();
+        for view in std::mem::take(&mut waiting) {
+            match target.client.batch_execute(&format!("{REFRESH} {}", view.quoted())).await {
+                Err(error) if error.code() == Some(&SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE) => waiting.push(view),
+                outcome => outcome.with_context(|| format!("refreshing {view}"))?,
+            }
+        }
+        if waiting.len() == count {
+            for view in std::mem::take(&mut waiting) {
+                println!("The materialized view {view} stays without data, because it reads one that has none.");
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn copy_sequences(source: &Source, target: &Target) -> anyhow::Result<()> {
+    for sequence in tables::shared_relations(source, target, "c.relkind = 'S'").await? {
+        let name = sequence.quoted();
+        let row = source.client.query_one(&format!("SELECT last_value, is_called FROM {name}"), &[]).await?;
+        let (value, is_called): (i64, bool) = (row.try_get(0)?, row.try_get(1)?);
+        let statement = format!("SELECT setval({}, '{value}', {is_called})", escape_literal(&name));
+        target.client.batch_execute(&statement).await.with_context(|| format!("setting the sequence {sequence}"))?;
+    }
+    Ok(())
+}

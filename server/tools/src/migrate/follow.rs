@@ -1,0 +1,268 @@
+//! Watches the subscription copy and follow, and starts the cut-over when the source is quiet.
+
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use anyhow::{Context, bail, ensure};
+use indicatif::HumanBytes;
+use kv::{Clock, Instant, MonotonicClock};
+use platform::clock::SystemClock;
+
+use super::{
+    MigrateOptions, cut_over,
+    dump::PgDump,
+    schema,
+    servers::{self, POLL_PAUSE, Source, Target, texts},
+    state::{Phase, State},
+    subscription::{Positions, Status, Subscription},
+    tables::{self, Table},
+};
+
+/// The interval between lines of progress.
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+/// The cluster has caught up once its lag is at most this.
+const CAUGHT_UP_LAG: Duration = Duration::from_secs(3);
+/// How long the subscription may fail before the command does. It tries again every few seconds, so an error that the
+/// user has mended is gone by then.
+const FAILURE_PATIENCE: Duration = Duration::from_secs(8);
+/// The least interval between two dumps of the source's schema.
+const DUMP_INTERVAL: Duration = Duration::from_secs(5);
+/// The pause after a dump of the source's schema is at least this many times as long as the dump.
+const DUMP_REST_FACTOR: u32 = 20;
+/// The most positions of the source's WAL that are remembered. Beyond it, the lag is overestimated.
+const MAX_SAMPLES: usize = 100_000;
+
+/// Selects a number that grows with each write to the source's permanent tables.
+const WRITTEN_ROWS: &str = "SELECT coalesce(sum(n_tup_ins + n_tup_upd + n_tup_del), 0)::text
+                            FROM pg_stat_user_tables WHERE schemaname !~ '^pg_temp'";
+
+/// When the cut-over happens.
+pub(super) struct CutOverPolicy {
+    /// Whether the user has asked for the cut-over, by a flag or by pressing Enter.
+    pub is_requested: Arc<AtomicBool>,
+    /// Whether the user may yet press Enter.
+    pub is_interactive: bool,
+    /// For how long the source must have had no writes.
+    pub quiet: Duration,
+}
+
+/// Measures the lag in time, by remembering where the source's WAL was when.
+#[derive(Default)]
+struct LagMeter {
+    /// The positions that the target has not confirmed yet, oldest first.
+    samples: VecDeque<(Instant, u64)>,
+    /// The target has all changes that the source had committed at this time.
+    applied_until: Option<Instant>,
+}
+
+impl LagMeter {
+    /// Takes note of `positions`, which were read after the time `now`. Returns the age of the oldest change that the
+    /// target may lack.
+    fn observe(&mut self, now: Instant, positions: &Positions) -> Duration {
+        if self.samples.len() < MAX_SAMPLES {
+            self.samples.push_back((now, positions.flushed));
+        }
+        while let Some((at, _)) = self.samples.front().filter(|(_, position)| *position <= positions.confirmed) {
+            self.applied_until = Some(*at);
+            self.samples.pop_front();
+        }
+        self.samples.front().map_or(Duration::ZERO, |(at, _)| now.since(*at))
+    }
+}
+
+/// One run's view of a migration that copies or follows.
+struct Follower<'a> {
+    source: &'a Source,
+    target: &'a Target,
+    subscription: Subscription<'a>,
+    pg_dump: PgDump,
+    /// The fingerprint of the schema that the target has.
+    schema: String,
+    next_dump: Instant,
+    next_report: Instant,
+    failing_since: Option<Instant>,
+    lag: LagMeter,
+    /// The last result of [`WRITTEN_ROWS`], and the last time at which the source was seen writing.
+    last_write: (Vec<String>, Instant),
+}
+
+/// Starts or resumes the subscription, and follows it up to the cut-over. Returns `true` with the phase
+/// [`Phase::Verified`], or `false` if the cluster has caught up and no cut-over can be asked for.
+pub(super) async fn run(
+    options: &MigrateOptions,
+    policy: &CutOverPolicy,
+    source: &Source,
+    target: &Target,
+    state: &mut State,
+) -> anyhow::Result<bool> {
+    let pg_dump = PgDump::find(options.pg_dump.as_deref(), source.major_version).await?;
+    if options.accept_schema_change {
+        state.schema = pg_dump.schema(source).await?.fingerprint();
+        // The user may also have added what the target must lack until the cut-over.
+        schema::commit(target, &schema::postponed(source).await?.removals, state, true).await?;
+    }
+    let mut follower = Follower::new(source, target, state, pg_dump);
+    follower.check_schema().await?;
+    let tables = tables::to_move(source, target, options.skip_refused).await?;
+    let for_nodes = options.nodes_from.as_deref().map(servers::source_connection).transpose().context("--nodes-from")?;
+    follower.subscription.start(&tables, for_nodes.as_ref().unwrap_or(&source.connection)).await?;
+    follower.catch_up(&tables).await?;
+    if !policy.is_requested.load(Ordering::Relaxed) {
+        println!("The cluster has caught up, and goes on following even without this command.");
+        if !policy.is_interactive {
+            println!("To finish, stop the application's writes and run the command again with --cut-over.");
+            return Ok(false);
+        }
+        println!("To finish, stop the application's writes and press Enter.");
+        while !policy.is_requested.load(Ordering::Relaxed) {
+            follower.poll().await?;
+        }
+    }
+    let verified = State { phase: Phase::Verified, ..state.clone() };
+    loop {
+        follower.await_quiet(policy.quiet).await?;
+        match follower.cut_over(&tables, &verified, options.skip_refused).await {
+            Ok(true) => break,
+            Ok(false) => println!("The source was written again, so the cut-over starts anew."),
+            Err(error) => {
+                // The commit of the last step may have succeeded. Otherwise keep following, so that the source's WAL
+                // does not pile up; the next run does so too.
+                if State::read(target).await.is_ok_and(|stored| stored.as_ref() == Some(&*state)) {
+                    let _ = follower.subscription.enable().await;
+                }
+                return Err(error);
+            }
+        }
+        follower.subscription.enable().await?;
+        follower.last_write.1 = SystemClock.now();
+    }
+    *state = verified;
+    Ok(true)
+}
+
+impl<'a> Follower<'a> {
+    fn new(source: &'a Source, target: &'a Target, state: &State, pg_dump: PgDump) -> Self {
+        let now = SystemClock.now();
+        Follower {
+            source,
+            target,
+            subscription: Subscription::new(source, target, state),
+            pg_dump,
+            schema: state.schema.clone(),
+            next_dump: now,
+            next_report: now,
+            failing_since: None,
+            lag: LagMeter::default(),
+            last_write: (Vec::new(), now),
+        }
+    }
+
+    /// Fails if the source's schema is no longer the one that the target has.
+    async fn check_schema(&mut self) -> anyhow::Result<()> {
+        let start = SystemClock.now();
+        if self.pg_dump.schema(self.source).await?.fingerprint() != self.schema {
+            self.subscription.withdraw_unfit_tables().await?;
+            bail!(
+                "the source's schema has changed, and replication does not carry that. Make the same change in the \
+                 cluster and run the command with --accept-schema-change, or start again with --restart"
+            );
+        }
+        let now = SystemClock.now();
+        self.next_dump = now + DUMP_INTERVAL.max(now.since(start) * DUMP_REST_FACTOR);
+        Ok(())
+    }
+
+    /// Pauses, then looks at both sides once. Fails if the migration cannot go on. Returns whether the cluster has caught
+    /// up.
+    async fn poll(&mut self) -> anyhow::Result<bool> {
+        SystemClock.sleep(POLL_PAUSE).await;
+        if SystemClock.now() >= self.next_dump {
+            self.check_schema().await?;
+        }
+        let written_rows = texts(&self.source.client, WRITTEN_ROWS).await?;
+        if written_rows != self.last_write.0 || cut_over::has_open_writers(self.source).await? {
+            self.last_write = (written_rows, SystemClock.now());
+        }
+        let (status, now) = (self.subscription.status().await?, SystemClock.now());
+        let positions = self.subscription.positions().await?;
+        let lag = self.lag.observe(now, &positions);
+        ensure!(status.state != "disabled", "the subscription was disabled; run the command again to resume");
+        self.failing_since = (status.state == "failed").then(|| self.failing_since.unwrap_or(now));
+        if self.failing_since.is_some_and(|since| now.since(since) >= FAILURE_PATIENCE) {
+            self.check_schema().await?;
+            let error = status.error.unwrap_or_default();
+            bail!("the subscription fails: {error}\nMend the cause and run the command again, or give up with --abort");
+        }
+        if now >= self.next_report {
+            println!("{}", self.progress(&status, &positions, lag).await?);
+            self.next_report = now + REPORT_INTERVAL;
+        }
+        let is_recent = self.lag.applied_until.is_some_and(|until| now.since(until) <= CAUGHT_UP_LAG);
+        Ok(status.tables_copying == 0 && is_recent)
+    }
+
+    async fn progress(&self, status: &Status, positions: &Positions, lag: Duration) -> anyhow::Result<String> {
+        let behind = HumanBytes(positions.flushed.saturating_sub(positions.confirmed));
+        Ok(match (status.state.as_str(), &status.error) {
+            ("retrying" | "failed", Some(error)) => format!("waiting: {error}"),
+            _ if status.tables_copying > 0 => {
+                let query = "SELECT format(', %s rows of %s', tuples_processed, relid::regclass)
+                             FROM pg_stat_progress_copy WHERE datname = current_database()";
+                let (done, rows) = (status.tables - status.tables_copying, texts(&self.target.client, query).await?);
+                format!("copying: {done} of {} tables{}; {behind} of WAL to follow", status.tables, rows.concat())
+            }
+            _ => format!("following: lag {:.1} s, {behind} of WAL", lag.as_secs_f64()),
+        })
+    }
+
+    /// Waits until the cluster has caught up, and analyses the copied tables.
+    async fn catch_up(&mut self, all: &[Table]) -> anyhow::Result<()> {
+        while !self.poll().await? {}
+        let unanalysed = tables::relations(&self.target.client, "c.reltuples <= 0").await?;
+        for table in all.iter().filter(|table| table.obstacle.is_none() && unanalysed.contains(&table.name)) {
+            self.target.client.batch_execute(&format!("ANALYZE {}", table.name.quoted())).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the source has had no writes for the time `quiet`, and the target has all changes up to its end.
+    async fn await_quiet(&mut self, quiet: Duration) -> anyhow::Result<()> {
+        println!("Waiting until the source has had no writes for {} s.", quiet.as_secs());
+        while !self.poll().await? || self.lag.applied_until < Some(self.last_write.1 + quiet) {}
+        Ok(())
+    }
+
+    /// Makes one attempt at the cut-over, which leaves the subscription disabled. Returns `false` if the source was
+    /// written meanwhile. Otherwise it has stored the state `verified`.
+    async fn cut_over(&mut self, all: &[Table], verified: &State, may_skip: bool) -> anyhow::Result<bool> {
+        self.check_schema().await?;
+        if !cut_over::run(self.source, self.target, &self.subscription, all).await? {
+            return Ok(false);
+        }
+        self.check_schema().await?;
+        schema::commit(self.target, &schema::postponed(self.source).await?.additions, verified, may_skip).await?;
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lag_is_the_age_of_the_oldest_unconfirmed_position() {
+        let (at, mut meter) = (|seconds| Instant::default() + Duration::from_secs(seconds), LagMeter::default());
+        let mut observe = |now, flushed, confirmed| {
+            let lag = meter.observe(at(now), &Positions { flushed, confirmed });
+            (lag.as_secs(), meter.applied_until)
+        };
+        assert_eq!([observe(1, 100, 0), observe(3, 200, 50)], [(0, None), (2, None)]);
+        assert_eq!([observe(7, 300, 150), observe(8, 300, 300)], [(4, Some(at(1))), (0, Some(at(8)))]);
+    }
+}

@@ -1,0 +1,200 @@
+//! `flaredb migrate`: moves a database from PostgreSQL into a cluster while the application goes on writing.
+//!
+//! ```text
+//!   report ─► roles and schema ─► copy and follow ─► cut-over: the rest, comparison ─► clean-up
+//!   `report`  `schema`            `subscription`     `cut_over`, `comparison`          `subscription`
+//!                                 `follow`
+//!                              ▲ Following                                          ▲ Verified   ▲ Complete
+//! ```
+//!
+//! The cluster does the copying and following, by a subscription, so both go on without this command. The command keeps
+//! no state of its own. The [`Phase`] is stored in the target database, in the same commit as the work that it stands
+//! for, and every other step looks at what exists before it acts. So a run may be killed anywhere, and repeated.
+
+mod comparison;
+mod cut_over;
+mod dump;
+mod follow;
+mod report;
+mod schema;
+mod script;
+mod servers;
+mod state;
+mod subscription;
+mod tables;
+
+use std::{
+    io::IsTerminal,
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use anyhow::{bail, ensure};
+use clap::Args;
+use kv::Clock;
+use platform::clock::SystemClock;
+
+use self::{
+    dump::PgDump,
+    follow::CutOverPolicy,
+    servers::{Cluster, Source, Target},
+    state::{Phase, State},
+    subscription::Subscription,
+};
+
+/// How often a run starts again after it has lost a connection, or met a failover of the cluster.
+const MAX_RETRIES: u32 = 5;
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// Flags of `flaredb migrate`.
+#[derive(Args, Debug)]
+pub struct MigrateOptions {
+    /// The PostgreSQL database to move, as a connection string or URI. PGPASSWORD and libpq's other variables apply.
+    #[arg(long, value_name = "DSN")]
+    from: String,
+    /// The cluster, as HOST:PORT or a connection string for a superuser. Its database defaults to the source's name,
+    /// and must be absent or empty.
+    #[arg(long, value_name = "DSN", default_value = "127.0.0.1:5433")]
+    to: String,
+    /// Only prints the report. Fails if something would stop the migration.
+    #[arg(long, conflicts_with_all = ["cut_over", "abort", "restart"])]
+    check: bool,
+    /// Completes the migration as soon as the source has no more writes. Without this flag the command waits for Enter,
+    /// or, without a terminal, ends once the cluster has caught up.
+    #[arg(long)]
+    cut_over: bool,
+    /// For how long the source must have had no writes before the cut-over.
+    #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    quiet_seconds: u64,
+    /// Leaves out the statements of the schema that FlareDB refuses, and the rows of tables that it cannot create.
+    #[arg(long)]
+    skip_refused: bool,
+    /// Goes on after a change of the source's schema that you have also made in the cluster.
+    #[arg(long, conflicts_with = "restart")]
+    accept_schema_change: bool,
+    /// Gives up: removes the subscription, and the source's slot and publication. The copied rows stay.
+    #[arg(long, conflicts_with_all = ["cut_over", "restart"])]
+    abort: bool,
+    /// Gives up an unfinished migration, drops everything in the target database, and starts again.
+    #[arg(long)]
+    restart: bool,
+    /// How the cluster's nodes reach the source, if not as --from says.
+    #[arg(long, value_name = "DSN")]
+    nodes_from: Option<String>,
+    /// The program pg_dump, at least of the source's major version [default: the first that fits on the PATH or in the
+    /// usual folders]
+    #[arg(long, value_name = "PATH")]
+    pg_dump: Option<PathBuf>,
+}
+
+/// Runs `flaredb migrate`.
+pub fn run(options: MigrateOptions) -> anyhow::Result<()> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(run_with_retries(options))
+}
+
+async fn run_with_retries(mut options: MigrateOptions) -> anyhow::Result<()> {
+    let (policy, mut retries) = (cut_over_policy(&options), 0);
+    loop {
+        match migrate(&mut options, &policy).await {
+            Err(error) if retries < MAX_RETRIES && servers::is_transient(&error) => {
+                println!("Starting again after an interruption: {error:#}");
+                retries += 1;
+                SystemClock.sleep(RETRY_PAUSE).await;
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+fn cut_over_policy(options: &MigrateOptions) -> CutOverPolicy {
+    let is_requested = Arc::new(AtomicBool::new(options.cut_over));
+    let is_interactive = !options.cut_over && std::io::stdin().is_terminal();
+    if is_interactive {
+        let is_requested = Arc::clone(&is_requested);
+        std::thread::spawn(move || {
+            let has_line = std::io::stdin().read_line(&mut String::new()).is_ok_and(|bytes| bytes > 0);
+            is_requested.store(has_line, Ordering::Relaxed);
+        });
+    }
+    CutOverPolicy { is_requested, is_interactive, quiet: Duration::from_secs(options.quiet_seconds) }
+}
+
+/// Takes the migration from wherever it is as far as the options say.
+async fn migrate(options: &mut MigrateOptions, policy: &CutOverPolicy) -> anyhow::Result<()> {
+    let source = Source::connect(&options.from).await?;
+    let cluster = Cluster::connect(&options.to, &source.database).await?;
+    if options.check {
+        let dump = PgDump::find(options.pg_dump.as_deref(), source.major_version).await?.schema(&source).await?;
+        return report::make(&source, &cluster, &dump).await?.conclude(options.skip_refused);
+    }
+    let mut begun = None;
+    if let Some(target) = cluster.open_existing().await?
+        && let Some(state) = State::read(&target).await?
+    {
+        ensure!(state.source == source.id, "the database \"{}\" was migrated from another source", target.database);
+        source.lock(&state.name).await?;
+        begun = Some((target, state));
+    }
+    if options.abort || options.restart {
+        ensure!(begun.is_some() || options.restart, "there is no migration into \"{}\"", cluster.database);
+        if let Some((target, state)) = begun.take() {
+            abort(&source, &target, state).await?;
+            if options.abort {
+                return Ok(());
+            }
+            schema::drop_all(&target).await?;
+            target.unlock().await?;
+        }
+        options.restart = false;
+    }
+    let (target, mut state) = match begun {
+        Some(begun) => begun,
+        None => begin(options, &source, &cluster).await?,
+    };
+    match state.phase {
+        Phase::Aborted => bail!("this migration was aborted; --restart empties the target database and starts again"),
+        Phase::Following => {
+            if !follow::run(options, policy, &source, &target, &mut state).await? {
+                return Ok(());
+            }
+        }
+        Phase::Verified | Phase::Complete => {}
+    }
+    if state.phase == Phase::Verified {
+        Subscription::new(&source, &target, &state).remove().await?;
+        State { phase: Phase::Complete, ..state }.write(&target).await?;
+    }
+    println!("The migration is complete. Connect the application to \"{}\" in the cluster.", target.database);
+    Ok(())
+}
+
+/// Prints the report, and loads the roles and the schema.
+async fn begin(options: &MigrateOptions, source: &Source, cluster: &Cluster) -> anyhow::Result<(Target, State)> {
+    let dump = PgDump::find(options.pg_dump.as_deref(), source.major_version).await?.schema(source).await?;
+    report::make(source, cluster, &dump).await?.conclude(options.skip_refused)?;
+    println!("Loading the roles and the schema.");
+    let (target, state) = (cluster.open_or_create(source).await?, State::new(&source.id, dump.fingerprint()));
+    ensure!(schema::is_empty(&target).await?, "the database \"{}\" is not empty", target.database);
+    let mut statements = schema::statements(source, &target, &dump).await?;
+    statements.extend(schema::postponed(source).await?.removals);
+    schema::commit(&target, &statements, &state, options.skip_refused).await?;
+    source.lock(&state.name).await?;
+    Ok((target, state))
+}
+
+async fn abort(source: &Source, target: &Target, state: State) -> anyhow::Result<()> {
+    ensure!(
+        matches!(state.phase, Phase::Following | Phase::Aborted),
+        "the migration has passed its cut-over, so \"{}\" may be in use; run the command without this flag",
+        target.database
+    );
+    let state = State { phase: Phase::Aborted, ..state };
+    state.write(target).await?;
+    Subscription::new(source, target, &state).remove().await?;
+    println!("The migration is aborted. The source has no slot or publication of it any more.");
+    Ok(())
+}

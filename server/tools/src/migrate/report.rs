@@ -1,0 +1,156 @@
+//! The report that precedes a migration. Making it changes nothing at the source, and leaves nothing in the cluster.
+//!
+//! The roles and the schema are really created, in a scratch database and in a transaction that is rolled back.
+
+use anyhow::ensure;
+use indicatif::HumanBytes;
+
+use super::{
+    dump::Dump,
+    schema::{self, Answers, Passwords},
+    servers::{Cluster, Locale, Source, digest, texts},
+    state::{NAME_PREFIX, State},
+    tables::{self, IS_USER_RELATION, Table},
+};
+
+/// Selects what keeps the source from publishing. The subscription needs a second slot and sender while it copies.
+const SOURCE_PROBLEMS: &str = "
+    SELECT problem FROM (VALUES
+        (pg_is_in_recovery(), 'The source is a standby. Name the primary.'),
+        (current_setting('wal_level') <> 'logical', 'The source needs wal_level = logical, which takes a restart.'),
+        (NOT EXISTS (SELECT FROM pg_roles WHERE rolname = current_user AND (rolsuper OR rolreplication)
+                     OR rolname = 'rds_replication' AND pg_has_role(oid, 'MEMBER')),
+         format('The role %I needs the attribute REPLICATION.', current_user)),
+        (NOT has_database_privilege(current_database(), 'CREATE'),
+         format('The role %I needs the privilege CREATE on the database, for a publication.', current_user)),
+        (current_setting('max_replication_slots')::int < 2 + (SELECT count(*) FROM pg_replication_slots),
+         'The source needs two free replication slots: raise max_replication_slots.'),
+        (current_setting('max_wal_senders')::int < 2 + (SELECT count(*) FROM pg_stat_replication),
+         'The source needs two free WAL senders: raise max_wal_senders.')
+    ) AS checks (is_found, problem) WHERE is_found";
+
+/// Selects the relations that the source's role cannot read completely.
+const UNREADABLE: &str = "c.relkind IN ('r', 'S') AND (NOT has_table_privilege(c.oid, 'SELECT')
+    OR NOT has_schema_privilege(n.oid, 'USAGE') OR row_security_active(c.oid))";
+
+/// Selects remarks about what the subscription does not carry. `{USER}` stands for the condition on the schema `n`, and
+/// `{PREFIX}` for the start of a migration's name.
+const REMARKS: &str = "
+    SELECT format('Large objects (%s) are copied at the cut-over.', count(*))
+        FROM pg_largeobject_metadata HAVING count(*) > 0
+    UNION ALL SELECT format('The materialized view %s is refreshed at the cut-over, so its rows may be newer.',
+                            c.oid::regclass)
+        FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE relkind = 'm' AND relispopulated AND {USER}
+    UNION ALL SELECT format('The publication %I is not moved.', pubname)
+        FROM pg_publication WHERE NOT starts_with(pubname, '{PREFIX}')
+    UNION ALL SELECT format('The subscription %I is not moved. Disable it before the cut-over.', subname)
+        FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE datname = current_database()
+    UNION ALL SELECT format('The slot %s belongs to a migration. Drop it if that was given up: it holds WAL back.',
+                            slot_name)
+        FROM pg_replication_slots WHERE database = current_database() AND starts_with(slot_name, '{PREFIX}')
+    UNION ALL SELECT format('Text is converted from %s to UTF8.', current_setting('server_encoding'))
+        WHERE current_setting('server_encoding') <> 'UTF8'";
+
+/// What a migration would meet.
+pub(super) struct Report {
+    /// The size of the source, in words.
+    extent: String,
+    /// What the user must mend before the migration can begin.
+    problems: Vec<String>,
+    answers: Answers,
+    /// What the user should know.
+    remarks: Vec<String>,
+}
+
+/// Tries the schema in a scratch database.
+async fn try_schema(source: &Source, cluster: &Cluster, dump: &Dump, locale: &Locale) -> anyhow::Result<Answers> {
+    let name = format!("{NAME_PREFIX}trial_{}", digest(&cluster.database));
+    let drop_scratch = format!("DROP DATABASE IF EXISTS {name} WITH (FORCE)");
+    cluster.client.batch_execute(&drop_scratch).await?;
+    let trial = async {
+        let scratch = cluster.create(&name, locale).await?;
+        let answers = schema::attempt(&scratch, &schema::statements(source, &scratch, dump).await?).await?;
+        scratch.client.batch_execute("ROLLBACK").await?;
+        anyhow::Ok(answers)
+    };
+    let (answers, removal) = (trial.await, cluster.client.batch_execute(&drop_scratch).await);
+    let answers = answers?;
+    removal?;
+    Ok(answers)
+}
+
+async fn source_problems(source: &Source, all: &[Table]) -> anyhow::Result<Vec<String>> {
+    let mut problems = texts(&source.client, SOURCE_PROBLEMS).await?;
+    for name in tables::relations(&source.client, UNREADABLE).await? {
+        problems.push(format!("The source's role cannot read all rows of {name}."));
+    }
+    let foreign = tables::relations(&source.client, "NOT pg_has_role(c.relowner, 'USAGE')").await?;
+    for table in all.iter().filter(|table| table.obstacle.is_none() && foreign.contains(&table.name)) {
+        problems.push(format!("The source's role must own {}, or be a member of its owner, to publish it.", table.name));
+    }
+    Ok(problems)
+}
+
+async fn remarks(source: &Source, cluster: &Cluster, all: &[Table]) -> anyhow::Result<Vec<String>> {
+    let mut remarks = Vec::from_iter(all.iter().filter_map(|table| {
+        let (name, size, obstacle) = (&table.name, HumanBytes(table.bytes), table.obstacle.as_ref()?);
+        Some(format!("The table {name} ({size}) is copied only at the cut-over, because {obstacle}."))
+    }));
+    let query = REMARKS.replace("{USER}", IS_USER_RELATION).replace("{PREFIX}", NAME_PREFIX);
+    remarks.extend(texts(&source.client, &query).await?);
+    let passwords = match Passwords::between(source, &cluster.client).await? {
+        Passwords::Copied => None,
+        Passwords::Unreadable => Some("only a superuser of the source can read them"),
+        Passwords::Unused => Some("the cluster has none yet. To have them copied, give its role postgres one first"),
+    };
+    remarks.extend(passwords.map(|reason| format!("Roles are created without passwords, because {reason}.")));
+    Ok(remarks)
+}
+
+/// Examines the source and the cluster.
+pub(super) async fn make(source: &Source, cluster: &Cluster, dump: &Dump) -> anyhow::Result<Report> {
+    let all = tables::of_source(source).await?;
+    let (mut problems, mut remarks) = (source_problems(source, &all).await?, remarks(source, cluster, &all).await?);
+    let mut locale = Locale::of_source(source).await?;
+    if let Some(target) = cluster.open_existing().await? {
+        if State::read(&target).await?.is_none() && !schema::is_empty(&target).await? {
+            problems.push(format!("The cluster's database \"{}\" is not empty. Name another in --to.", target.database));
+        }
+        if let Some(own) = Locale::of(&target.client, &target.database).await?.filter(|own| *own != locale) {
+            remarks.push(format!("The target has {}, and the source {}. Text may sort otherwise.", own.0, locale.0));
+            locale = own;
+        }
+        target.unlock().await?;
+    }
+    let (version, size) = (source.major_version, HumanBytes(all.iter().map(|table| table.bytes).sum()));
+    let extent = format!("\"{}\" on PostgreSQL {version} has {} tables with {size}.", source.database, all.len());
+    Ok(Report { extent, problems, answers: try_schema(source, cluster, dump, &locale).await?, remarks })
+}
+
+impl Report {
+    /// Prints the report. Fails if the migration cannot begin; with `may_skip`, refused statements do not stop it.
+    pub fn conclude(self, may_skip: bool) -> anyhow::Result<()> {
+        let Report { extent, problems, answers: Answers { refusals, notices }, remarks } = self;
+        println!("The database {extent}");
+        for (heading, entries) in [
+            ("These must be mended first", &problems),
+            ("FlareDB refuses these statements; later ones may fail only because of earlier ones", &refusals),
+            ("FlareDB accepts these statements with a notice", &notices),
+            ("Note", &remarks),
+        ] {
+            if !entries.is_empty() {
+                println!("{heading}:\n  {}", entries.join("\n  "));
+            }
+        }
+        ensure!(problems.is_empty(), "the migration cannot begin; nothing was changed");
+        ensure!(
+            may_skip || refusals.is_empty(),
+            "FlareDB refuses a part of the schema; nothing was changed. --skip-refused leaves that part out"
+        );
+        if refusals.is_empty() {
+            println!("FlareDB accepts the whole schema.");
+        }
+        println!("Until the cut-over, the source gets one publication and one slot, and its schema must not change.");
+        Ok(())
+    }
+}

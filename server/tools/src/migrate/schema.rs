@@ -1,0 +1,268 @@
+//! Creates the source's roles and schema in the target.
+//!
+//! Indexes and foreign keys are created before the rows: a bulk load fills the indexes, and a subscription checks no
+//! foreign keys. What would act on the copied rows is [postponed](Postponed) until the cut-over.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, bail};
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use tokio_postgres::Client;
+
+use super::{
+    dump::Dump,
+    script::Statement,
+    servers::{Source, Target, is_transient, texts},
+    state::{SETTING, State},
+    tables::{self, IS_USER_RELATION},
+};
+
+/// Selects the statements that create each role, in order: the role's name, and one statement.
+const ROLES: &str = "
+    SELECT rolname::text, concat_ws(' ', format('CREATE ROLE %I', rolname), CASE WHEN rolsuper THEN 'SUPERUSER' END,
+        CASE WHEN NOT rolinherit THEN 'NOINHERIT' END, CASE WHEN rolcreaterole THEN 'CREATEROLE' END,
+        CASE WHEN rolcreatedb THEN 'CREATEDB' END, CASE WHEN rolcanlogin THEN 'LOGIN' END,
+        CASE WHEN rolreplication THEN 'REPLICATION' END, CASE WHEN rolbypassrls THEN 'BYPASSRLS' END,
+        'CONNECTION LIMIT ' || nullif(rolconnlimit, -1), 'VALID UNTIL ' || quote_literal(rolvaliduntil))
+    FROM pg_roles WHERE rolname !~ '^pg_'
+    UNION ALL
+    SELECT rolname::text, format('COMMENT ON ROLE %I IS %L', rolname, description)
+    FROM pg_roles r JOIN pg_shdescription ON objoid = r.oid AND classoid = 'pg_authid'::regclass";
+
+/// Selects the memberships: the role, its member, and the statement that grants it.
+const MEMBERSHIPS: &str = "
+    SELECT r.rolname::text, m.rolname::text, format('GRANT %I TO %I', r.rolname, m.rolname)
+           || CASE WHEN admin_option THEN ' WITH ADMIN OPTION' ELSE '' END
+    FROM pg_auth_members a JOIN pg_roles r ON r.oid = roleid JOIN pg_roles m ON m.oid = member
+    WHERE m.rolname !~ '^pg_' AND (to_jsonb(a)->>'inherit_option' = 'true' OR to_jsonb(a)->>'set_option' = 'true'
+                                   OR NOT to_jsonb(a) ? 'set_option')
+    ORDER BY 1, 2";
+
+/// Selects the settings of roles and of this database: the role or NULL, whether the setting is the database's, its
+/// name, and its value as SET takes it. A list of names is stored with the quotes that SET needs.
+const SETTINGS: &str = r#"
+    SELECT rolname::text, setdatabase <> 0, name,
+           CASE WHEN name IN ('search_path', 'temp_tablespaces') AND value NOT IN ('', '""') THEN value
+                ELSE quote_literal(value) END
+    FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole, unnest(setconfig) AS setting,
+         split_part(setting, '=', 1) AS name, substr(setting, length(name) + 2) AS value
+    WHERE setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))"#;
+
+/// Selects the statements that give the database named `$1` the properties of this one.
+const PROPERTIES: &str = "
+    WITH d AS (SELECT * FROM pg_database WHERE datname = current_database())
+    SELECT statement FROM (
+        SELECT 1, format('ALTER DATABASE %I OWNER TO %I', $1::text, pg_get_userbyid(datdba)) FROM d
+        UNION ALL SELECT 2, format('ALTER DATABASE %I CONNECTION LIMIT %s', $1, datconnlimit) FROM d WHERE datconnlimit >= 0
+        UNION ALL SELECT 3, format('COMMENT ON DATABASE %I IS %L', $1, description)
+            FROM d JOIN pg_shdescription ON objoid = d.oid AND classoid = 'pg_database'::regclass
+        UNION ALL SELECT 4, format('REVOKE ALL ON DATABASE %I FROM PUBLIC', $1) FROM d WHERE datacl IS NOT NULL
+        UNION ALL SELECT 5, format('GRANT %s ON DATABASE %I TO %s%s', privilege_type, $1,
+                CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END,
+                CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END)
+            FROM d, aclexplode(datacl) WHERE grantee <> datdba
+    ) AS steps (step, statement) ORDER BY step";
+
+/// Selects the [`Postponed`] objects: the statement that removes one, or NULL, and the statements that bring it back.
+/// The rows are in the order of the latter. `{USER}` stands for the condition on the schema `n`.
+const POSTPONED: &str = "
+    WITH modes (letter, clause) AS (VALUES ('O', 'ENABLE'), ('D', 'DISABLE'), ('A', 'ENABLE ALWAYS'), ('R', 'ENABLE REPLICA')),
+    triggers AS (
+        SELECT t.*, t.tgrelid::regclass AS own FROM pg_trigger t JOIN pg_class c ON c.oid = tgrelid
+        JOIN pg_namespace n ON n.oid = relnamespace WHERE {USER} AND relkind IN ('r', 'p')
+        AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.oid = tgconstraint AND contype <> 't')),
+    checks AS (
+        SELECT k.*, CASE conrelid WHEN 0 THEN 'DOMAIN ' || contypid::regtype ELSE 'TABLE ' || conrelid::regclass END AS own,
+               CASE conrelid WHEN 0 THEN 'DOMAIN ' || contypid::regtype ELSE conrelid::regclass::text END AS commented
+        FROM pg_constraint k JOIN pg_namespace n ON n.oid = connamespace
+        WHERE {USER} AND contype = 'c' AND NOT convalidated AND coninhcount = 0)
+    SELECT removal, array_remove(additions, NULL) FROM (
+        SELECT 1, format('ALTER %s DROP CONSTRAINT IF EXISTS %I', own, conname), ARRAY[
+            format('ALTER %s ADD CONSTRAINT %I %s', own, conname, pg_get_constraintdef(oid)),
+            format('COMMENT ON CONSTRAINT %I ON %s IS ', conname, commented)
+                || quote_literal(obj_description(oid, 'pg_constraint'))] FROM checks
+        UNION ALL SELECT 2, format('DROP TRIGGER IF EXISTS %I ON %s', tgname, own), ARRAY[pg_get_triggerdef(oid)]
+            FROM triggers WHERE tgparentid = 0
+        UNION ALL SELECT 3, NULL, ARRAY[
+            CASE WHEN letter <> 'O' THEN format('ALTER TABLE ONLY %s %s TRIGGER %I', own, clause, tgname) END,
+            format('COMMENT ON TRIGGER %I ON %s IS ', tgname, own) || quote_literal(obj_description(oid, 'pg_trigger'))]
+            FROM triggers JOIN modes ON letter = tgenabled::text
+        UNION ALL SELECT 4, format('ALTER EVENT TRIGGER %I DISABLE', evtname),
+            ARRAY[format('ALTER EVENT TRIGGER %I %s', evtname, clause)]
+            FROM pg_event_trigger JOIN modes ON letter = evtenabled::text
+    ) AS steps (step, removal, additions) ORDER BY step, 1";
+
+/// Selects the statements that drop everything in the current database.
+const DROPS: &str = "
+    SELECT statement FROM (
+        SELECT 1, format('DROP EVENT TRIGGER %I', evtname) FROM pg_event_trigger
+        UNION ALL SELECT 2, format('DROP EXTENSION IF EXISTS %I CASCADE', extname) FROM pg_extension WHERE extname <> 'plpgsql'
+        UNION ALL SELECT 3, format('DROP SCHEMA %I CASCADE', nspname) FROM pg_namespace n WHERE {USER}
+    ) AS steps (step, statement) ORDER BY step";
+
+/// Whether the passwords of the source's roles are copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Passwords {
+    Copied,
+    /// Only a superuser can read them.
+    Unreadable,
+    /// The cluster has no password yet. Its first one would make it ask every client for one.
+    Unused,
+}
+
+impl Passwords {
+    pub async fn between(source: &Source, cluster: &Client) -> anyhow::Result<Passwords> {
+        let readable = "SELECT '' WHERE has_table_privilege('pg_authid', 'SELECT')";
+        Ok(if texts(&source.client, readable).await?.is_empty() {
+            Passwords::Unreadable
+        } else if texts(cluster, "SELECT '' FROM pg_authid WHERE rolpassword IS NOT NULL").await?.is_empty() {
+            Passwords::Unused
+        } else {
+            Passwords::Copied
+        })
+    }
+}
+
+/// Returns the statements that create the roles which the cluster lacks, and those roles' names.
+async fn roles(source: &Source, target: &Target) -> anyhow::Result<(Vec<Statement>, BTreeSet<String>)> {
+    let existing = BTreeSet::from_iter(texts(&target.client, "SELECT rolname::text FROM pg_roles").await?);
+    let (mut statements, mut created) = (Vec::new(), BTreeSet::new());
+    for row in source.client.query(ROLES, &[]).await? {
+        let name: String = row.try_get(0)?;
+        if !existing.contains(&name) {
+            statements.push(Statement::new(row.try_get(1)?));
+            created.insert(name);
+        }
+    }
+    if Passwords::between(source, &target.client).await? == Passwords::Copied {
+        let query = "SELECT rolname::text, rolpassword FROM pg_authid WHERE rolpassword IS NOT NULL";
+        for row in source.client.query(query, &[]).await? {
+            let name: &str = row.try_get(0)?;
+            let summary = format!("ALTER ROLE {} PASSWORD", escape_identifier(name));
+            let sql = format!("{summary} {}", escape_literal(row.try_get(1)?));
+            statements.extend(created.contains(name).then_some(Statement { sql, summary }));
+        }
+    }
+    for row in source.client.query(MEMBERSHIPS, &[]).await? {
+        if created.contains(row.try_get::<_, &str>(0)?) || created.contains(row.try_get::<_, &str>(1)?) {
+            statements.push(Statement::new(row.try_get(2)?));
+        }
+    }
+    Ok((statements, created))
+}
+
+/// Returns the statements that copy the settings of the database and of the `created` roles.
+async fn settings(source: &Source, target: &Target, created: &BTreeSet<String>) -> anyhow::Result<Vec<Statement>> {
+    let (database, mut statements) = (escape_identifier(&target.database), Vec::new());
+    for row in source.client.query(SETTINGS, &[]).await? {
+        let (name, value): (&str, &str) = (row.try_get(2)?, row.try_get(3)?);
+        let subject = match (row.try_get::<_, Option<&str>>(0)?, row.try_get::<_, bool>(1)?) {
+            (None, true) if name != SETTING => format!("DATABASE {database}"),
+            (Some(role), true) => format!("ROLE {} IN DATABASE {database}", escape_identifier(role)),
+            (Some(role), false) if created.contains(role) => format!("ROLE {}", escape_identifier(role)),
+            _ => continue,
+        };
+        // Applications keep secrets in their own settings, so the summary has no value.
+        let summary = format!("ALTER {subject} SET {}", escape_identifier(name));
+        statements.push(Statement { sql: format!("{summary} TO {value}"), summary });
+    }
+    Ok(statements)
+}
+
+/// Returns the statements that create the roles, the database's properties and the schema in `target`. A role that the
+/// cluster has already stays as it is.
+pub(super) async fn statements(source: &Source, target: &Target, dump: &Dump) -> anyhow::Result<Vec<Statement>> {
+    let (mut statements, created) = roles(source, target).await?;
+    for row in source.client.query(PROPERTIES, &[&target.database]).await? {
+        statements.push(Statement::new(row.try_get(0)?));
+    }
+    statements.extend(dump.0.iter().cloned());
+    statements.extend(settings(source, target, &created).await?);
+    Ok(statements)
+}
+
+/// What the target lacks until the cut-over: triggers, event triggers, and CHECK constraints that are NOT VALID. A
+/// trigger would repeat what it has done at the source, or rule out a bulk load. Such a constraint may refuse old rows.
+#[derive(Default)]
+pub(super) struct Postponed {
+    /// The statements that remove them. They can be repeated.
+    pub removals: Vec<Statement>,
+    /// The statements that bring them back.
+    pub additions: Vec<Statement>,
+}
+
+/// Reads the source's [`Postponed`] objects.
+pub(super) async fn postponed(source: &Source) -> anyhow::Result<Postponed> {
+    let mut postponed = Postponed::default();
+    for row in source.client.query(&POSTPONED.replace("{USER}", IS_USER_RELATION), &[]).await? {
+        postponed.removals.extend(row.try_get::<_, Option<String>>(0)?.map(Statement::new));
+        postponed.additions.extend(row.try_get::<_, Vec<String>>(1)?.into_iter().map(Statement::new));
+    }
+    postponed.removals.reverse();
+    Ok(postponed)
+}
+
+/// What the target has said to some statements. Each entry begins with the statement's summary.
+#[derive(Default)]
+pub(super) struct Answers {
+    pub refusals: Vec<String>,
+    pub notices: Vec<String>,
+}
+
+/// Begins a transaction, and runs `statements` in it. A statement that fails is undone, and the others go on.
+pub(super) async fn attempt(target: &Target, statements: &[Statement]) -> anyhow::Result<Answers> {
+    /// A dump hides notices, which name the indexes and parameters that have no effect.
+    const NEXT: &str = "RELEASE statement; SET client_min_messages = notice; SAVEPOINT statement";
+    let mut answers = Answers::default();
+    target.client.batch_execute("BEGIN; SAVEPOINT statement").await?;
+    for Statement { sql, summary } in statements {
+        target.take_notices();
+        let Err(error) = target.client.batch_execute(sql).await else {
+            answers.notices.extend(target.take_notices().iter().map(|notice| format!("{summary}\n    {notice}")));
+            target.client.batch_execute(NEXT).await?;
+            continue;
+        };
+        let refusal = error.as_db_error().map(|refusal| {
+            let hint = refusal.hint().map(|hint| format!(". {hint}")).unwrap_or_default();
+            format!("{summary}\n    {}: {}{hint}", refusal.code().code(), refusal.message())
+        });
+        let error = anyhow::Error::new(error);
+        match refusal {
+            Some(refusal) if !is_transient(&error) => answers.refusals.push(refusal),
+            _ => return Err(error.context(summary.clone())),
+        }
+        target.client.batch_execute("ROLLBACK TO statement").await?;
+    }
+    Ok(answers)
+}
+
+/// Runs `statements` and stores `state`, in one transaction. Fails if a statement is refused, unless `may_skip` is set.
+pub(super) async fn commit(target: &Target, statements: &[Statement], state: &State, may_skip: bool) -> anyhow::Result<()> {
+    let refusals = attempt(target, statements).await?.refusals;
+    if !may_skip && !refusals.is_empty() {
+        target.client.batch_execute("ROLLBACK").await?;
+        bail!("FlareDB refuses these statements; --skip-refused leaves them out:\n  {}", refusals.join("\n  "));
+    }
+    state.write(target).await?;
+    target.client.batch_execute("COMMIT").await.context("committing the schema")
+}
+
+/// Returns whether the target has no relations and no large objects.
+pub(super) async fn is_empty(target: &Target) -> anyhow::Result<bool> {
+    Ok(tables::relations(&target.client, "true").await?.is_empty()
+        && texts(&target.client, "SELECT '' FROM pg_largeobject_metadata LIMIT 1").await?.is_empty())
+}
+
+/// Makes the target like a new database, and forgets the migration's state. Unlike DROP DATABASE, that is possible in
+/// `postgres` too, and keeps the locale.
+pub(super) async fn drop_all(target: &Target) -> anyhow::Result<()> {
+    let drops = texts(&target.client, &DROPS.replace("{USER}", IS_USER_RELATION)).await?;
+    let script = format!(
+        "BEGIN; {}; SELECT count(lo_unlink(oid)) FROM pg_largeobject_metadata;
+         CREATE SCHEMA public AUTHORIZATION pg_database_owner; GRANT USAGE ON SCHEMA public TO PUBLIC;
+         COMMENT ON SCHEMA public IS 'standard public schema'; ALTER DATABASE {} RESET {SETTING}; COMMIT",
+        drops.join("; "),
+        escape_identifier(&target.database)
+    );
+    target.client.batch_execute(&script).await.context("emptying the target database")
+}

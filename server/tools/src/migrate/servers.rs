@@ -1,0 +1,266 @@
+//! The connections of a migration: to the source, to the cluster, and to the target database in it.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context, bail, ensure};
+use kv::{Clock, MonotonicClock};
+use parking_lot::Mutex;
+use platform::clock::SystemClock;
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use sha2::{Digest, Sha256};
+use tokio_postgres::Client;
+
+use crate::postgres_client::ConnectionString;
+
+/// The oldest major version of PostgreSQL whose catalog the migration can read.
+const OLDEST_VERSION: u32 = 13;
+/// How long a run waits for the sessions of another one. Those of a killed run stay until their statements end.
+const LOCK_PATIENCE: Duration = Duration::from_secs(20);
+/// The pause between two looks at something that is about to change.
+pub(super) const POLL_PAUSE: Duration = Duration::from_millis(200);
+/// How long to wait for a server to accept a connection, in seconds, unless the connection string says.
+const CONNECT_SECONDS: &str = "10";
+
+/// Makes both servers print values alike, and switches off the limits that a role or database may set.
+const SESSION_SETTINGS: &str = "
+    SET search_path = ''; SET DateStyle = ISO; SET IntervalStyle = postgres; SET TimeZone = UTC;
+    SET extra_float_digits = 3; SET bytea_output = hex; SET lc_monetary = 'C'; SET standard_conforming_strings = on;
+    SET row_security = off; SET default_transaction_read_only = off; SET default_transaction_isolation = 'read committed';
+    SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN ('statement_timeout', 'lock_timeout',
+        'transaction_timeout', 'idle_session_timeout', 'idle_in_transaction_session_timeout')";
+
+/// The settings of the source's sessions that others open: pg_dump and the subscription.
+const SOURCE_OPTIONS: &str =
+    "-c statement_timeout=0 -c row_security=off -c lc_monetary=C -c standard_conforming_strings=on";
+
+/// libpq's environment variables, and the options whose defaults they set.
+const ENVIRONMENT: [(&str, &str); 10] = [
+    ("PGHOST", "host"),
+    ("PGPORT", "port"),
+    ("PGUSER", "user"),
+    ("PGPASSWORD", "password"),
+    ("PGDATABASE", "dbname"),
+    ("PGOPTIONS", "options"),
+    ("PGSSLMODE", "sslmode"),
+    ("PGSSLROOTCERT", "sslrootcert"),
+    ("PGSSLCERT", "sslcert"),
+    ("PGSSLKEY", "sslkey"),
+];
+
+/// Returns whether an error is that of a lost connection or of a failover, after which another attempt may succeed.
+pub(super) fn is_transient(error: &anyhow::Error) -> bool {
+    error.chain().filter_map(|cause| cause.downcast_ref::<tokio_postgres::Error>()).any(|cause| {
+        let has_class = |class: &str| cause.code().is_some_and(|code| code.code().starts_with(class));
+        cause.is_closed() || ["08", "40", "57P"].into_iter().any(has_class)
+    })
+}
+
+/// Returns a short name for a text: 16 hexadecimal digits of its SHA-256.
+pub(super) fn digest(text: &str) -> String {
+    hex::encode(&Sha256::digest(text)[..8])
+}
+
+/// Runs a query whose rows have one text each.
+pub(super) async fn texts(client: &Client, query: &str) -> anyhow::Result<Vec<String>> {
+    Ok(client.query(query, &[]).await?.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?)
+}
+
+/// Takes an advisory lock for the rest of the session, so that two runs never work on the same `subject`.
+async fn lock(client: &Client, subject: &str) -> anyhow::Result<()> {
+    let key = u64::from_str_radix(&digest(&format!("flaredb migrate {subject}")), 16)?.cast_signed();
+    let deadline = SystemClock.now() + LOCK_PATIENCE;
+    while !client.query_one("SELECT pg_try_advisory_lock($1::int8)", &[&key]).await?.try_get::<_, bool>(0)? {
+        if SystemClock.now() >= deadline {
+            bail!("another flaredb migrate is at work on this database, or a statement of an interrupted one still runs");
+        }
+        SystemClock.sleep(POLL_PAUSE).await;
+    }
+    Ok(())
+}
+
+fn set_default(connection: &mut ConnectionString, keyword: &str, value: &str) {
+    if connection.get(keyword).is_none() {
+        connection.set(keyword, value);
+    }
+}
+
+/// Fills the options that `is_wanted` selects from libpq's environment variables, and those of this command.
+fn add_defaults(connection: &mut ConnectionString, is_wanted: impl Fn(&str) -> bool) {
+    for (variable, keyword) in ENVIRONMENT.into_iter().filter(|(_, keyword)| is_wanted(keyword)) {
+        set_default(connection, keyword, &std::env::var(variable).unwrap_or_default());
+    }
+    set_default(connection, "connect_timeout", CONNECT_SECONDS);
+    set_default(connection, "fallback_application_name", "flaredb migrate");
+}
+
+/// Parses a connection string of the source, and fills in its defaults.
+pub(super) fn source_connection(dsn: &str) -> anyhow::Result<ConnectionString> {
+    let mut connection = ConnectionString::parse(dsn)?;
+    add_defaults(&mut connection, |_| true);
+    if connection.get("hostaddr").is_none() {
+        set_default(&mut connection, "host", "localhost");
+    }
+    connection.set("options", format!("{} {SOURCE_OPTIONS}", connection.get("options").unwrap_or_default()).trim());
+    Ok(connection)
+}
+
+async fn is_flaredb(client: &Client) -> anyhow::Result<bool> {
+    Ok(texts(client, "SELECT version()").await?.concat().contains("FlareDB"))
+}
+
+/// The PostgreSQL database that is being moved.
+pub(super) struct Source {
+    pub client: Client,
+    /// The complete options of the connection, with the password.
+    pub connection: ConnectionString,
+    pub database: String,
+    pub major_version: u32,
+    /// Identifies the database, whatever its name and address: the server's system identifier and the database's oid.
+    pub id: String,
+}
+
+impl Source {
+    pub async fn connect(dsn: &str) -> anyhow::Result<Source> {
+        let mut connection = source_connection(dsn).context("--from")?;
+        let client = connection.connect().await.context("connecting to the source")?;
+        ensure!(!is_flaredb(&client).await?, "--from names a FlareDB cluster; to copy one, use a backup");
+        let query = "SELECT current_setting('server_version_num')::oid, session_user::text, datname::text,
+                            system_identifier || '/' || oid
+                     FROM pg_catalog.pg_database, pg_catalog.pg_control_system() WHERE datname = current_database()";
+        let row = client.query_one(query, &[]).await?;
+        let major_version = row.try_get::<_, u32>(0)? / 10_000;
+        ensure!(major_version >= OLDEST_VERSION, "the source must be PostgreSQL {OLDEST_VERSION} or later");
+        client.batch_execute(SESSION_SETTINGS).await?;
+        let database: String = row.try_get(2)?;
+        connection.set("user", row.try_get::<_, String>(1)?);
+        connection.set("dbname", database.clone());
+        Ok(Source { client, connection, database, major_version, id: row.try_get(3)? })
+    }
+
+    /// Waits for the statements that an earlier run of the migration `name` has left running at the source.
+    pub async fn lock(&self, name: &str) -> anyhow::Result<()> {
+        lock(&self.client, name).await
+    }
+}
+
+/// A connection to one database of the cluster. Its writes fire no ordinary triggers, and check no foreign keys.
+pub(super) struct Target {
+    pub client: Client,
+    pub database: String,
+    /// The messages of the notices that nobody has taken yet.
+    notices: Arc<Mutex<Vec<String>>>,
+}
+
+impl Target {
+    /// The most notices that are kept between two calls of [`Target::take_notices`].
+    const MAX_NOTICES: usize = 100;
+
+    /// Returns the messages of the notices since the last call.
+    pub fn take_notices(&self) -> Vec<String> {
+        std::mem::take(&mut *self.notices.lock())
+    }
+
+    /// Lets another connection of this run work on the database.
+    pub async fn unlock(&self) -> anyhow::Result<()> {
+        Ok(self.client.batch_execute("SELECT pg_advisory_unlock_all()").await?)
+    }
+}
+
+/// A connection to the cluster's database `postgres`, from which other databases are created. While it lasts, no other
+/// run can migrate into the same database.
+pub(super) struct Cluster {
+    pub client: Client,
+    connection: ConnectionString,
+    /// The name of the target database.
+    pub database: String,
+}
+
+impl Cluster {
+    /// Connects to `HOST:PORT` or to a connection string, whose database defaults to `default_database`.
+    pub async fn connect(dsn: &str, default_database: &str) -> anyhow::Result<Cluster> {
+        let is_address = !dsn.contains('=') && !dsn.contains("://");
+        let dsn = if is_address { format!("postgresql://{dsn}") } else { dsn.to_owned() };
+        let mut connection = ConnectionString::parse(&dsn).context("--to")?;
+        add_defaults(&mut connection, |keyword| keyword == "password");
+        set_default(&mut connection, "user", "postgres");
+        set_default(&mut connection, "port", "5433");
+        let database = connection.remove("dbname").unwrap_or_else(|| default_database.to_owned());
+        connection.set("dbname", "postgres");
+        let client = connection.connect().await.context("connecting to the cluster")?;
+        ensure!(is_flaredb(&client).await?, "--to does not name a FlareDB cluster");
+        let is_superuser = texts(&client, "SELECT current_setting('is_superuser')").await? == ["on"];
+        ensure!(is_superuser, "--to must name a superuser");
+        client.batch_execute(SESSION_SETTINGS).await?;
+        lock(&client, &format!("into {database}")).await?;
+        Ok(Cluster { client, connection, database })
+    }
+
+    /// Connects to a database of the cluster.
+    pub async fn open(&self, database: &str) -> anyhow::Result<Target> {
+        let (mut connection, notices) = (self.connection.clone(), Arc::<Mutex<Vec<String>>>::default());
+        connection.set("dbname", database);
+        let received = Arc::clone(&notices);
+        let keep = move |notice: tokio_postgres::error::DbError| {
+            let mut received = received.lock();
+            if received.len() < Target::MAX_NOTICES {
+                received.push(notice.message().to_owned());
+            }
+        };
+        let client = connection.connect_with_notices(keep).await.context("connecting to the cluster")?;
+        client.batch_execute(SESSION_SETTINGS).await?;
+        client.batch_execute("SET session_replication_role = replica").await?;
+        lock(&client, &format!("within {database}")).await?;
+        Ok(Target { client, database: database.to_owned(), notices })
+    }
+
+    /// Connects to the target database, if it exists.
+    pub async fn open_existing(&self) -> anyhow::Result<Option<Target>> {
+        match Locale::of(&self.client, &self.database).await? {
+            Some(_) => self.open(&self.database).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Connects to the target database. Creates it with the source's locale if it does not exist.
+    pub async fn open_or_create(&self, source: &Source) -> anyhow::Result<Target> {
+        if let Some(target) = self.open_existing().await? {
+            return Ok(target);
+        }
+        self.create(&self.database, &Locale::of_source(source).await?).await
+    }
+
+    /// Creates an empty database, and connects to it.
+    pub async fn create(&self, database: &str, locale: &Locale) -> anyhow::Result<Target> {
+        let create = format!("CREATE DATABASE {} TEMPLATE template0 {}", escape_identifier(database), locale.0);
+        self.client.batch_execute(&create).await.with_context(|| {
+            format!("creating a database with {}; to use another locale, create \"{}\" yourself", locale.0, self.database)
+        })?;
+        self.open(database).await
+    }
+}
+
+/// The options of CREATE DATABASE that choose a database's locale.
+#[derive(PartialEq, Eq)]
+pub(super) struct Locale(pub String);
+
+impl Locale {
+    /// Returns the locale of a database, or `None` if there is no such database.
+    pub async fn of(client: &Client, database: &str) -> anyhow::Result<Option<Locale>> {
+        // The columns about ICU and the built-in provider differ between the versions of PostgreSQL.
+        let query = "SELECT d->>'datcollate', d->>'datctype', d->>'datlocprovider',
+                            coalesce(d->>'datlocale', d->>'daticulocale', '')
+                     FROM (SELECT to_jsonb(own) AS d FROM pg_database AS own WHERE datname::text = $1) AS found";
+        let Some(row) = client.query_opt(query, &[&database]).await? else { return Ok(None) };
+        let [collate, ctype, other] = [0, 1, 3].map(|at| row.try_get::<_, &str>(at).map(escape_literal));
+        Ok(Some(Locale(match row.try_get::<_, Option<&str>>(2)? {
+            Some("i") => format!("LC_COLLATE {} LC_CTYPE {} LOCALE_PROVIDER icu ICU_LOCALE {}", collate?, ctype?, other?),
+            // The built-in provider sorts by code points.
+            Some("b") => format!("LC_COLLATE 'C' LC_CTYPE {}", ctype?),
+            _ => format!("LC_COLLATE {} LC_CTYPE {}", collate?, ctype?),
+        })))
+    }
+
+    pub async fn of_source(source: &Source) -> anyhow::Result<Locale> {
+        Locale::of(&source.client, &source.database).await?.context("the source's database was renamed")
+    }
+}

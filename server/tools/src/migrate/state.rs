@@ -1,0 +1,102 @@
+//! How far a migration has come. It is stored as a setting of the target database, which is transactional, and which
+//! leaves the database's schemas as the source has them.
+
+use anyhow::Context;
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use uuid::Uuid;
+
+use super::servers::{Target, digest};
+
+/// The name of the setting.
+pub(super) const SETTING: &str = "flaredb_migrate.state";
+/// The start of the names of a migration's publication, slot and subscription.
+pub(super) const NAME_PREFIX: &str = "flaredb_migrate_";
+
+/// The last step of a migration that has committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// The schema is loaded. The subscription copies or follows, or is yet to be created.
+    Following,
+    /// All tables were found equal at the cut-over. The subscription and its slot may still exist.
+    Verified,
+    /// Nothing of the migration is left but its state.
+    Complete,
+    /// The user has given up. The subscription and its slot may still exist.
+    Aborted,
+}
+
+impl Phase {
+    const ALL: [Phase; 4] = [Phase::Following, Phase::Verified, Phase::Complete, Phase::Aborted];
+
+    fn name(self) -> &'static str {
+        match self {
+            Phase::Following => "following",
+            Phase::Verified => "verified",
+            Phase::Complete => "complete",
+            Phase::Aborted => "aborted",
+        }
+    }
+}
+
+/// The stored state of a migration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct State {
+    pub phase: Phase,
+    /// The name of the publication, the slot and the subscription. It is random, so that one source can be migrated
+    /// into several clusters at once.
+    pub name: String,
+    /// The id of the source's database.
+    pub source: String,
+    /// The fingerprint of the source's schema that the target has.
+    pub schema: String,
+}
+
+impl State {
+    /// Returns the state of a new migration.
+    pub fn new(source: &str, schema: String) -> State {
+        let name = format!("{NAME_PREFIX}{}", digest(&Uuid::new_v4().to_string()));
+        State { phase: Phase::Following, name, source: source.to_owned(), schema }
+    }
+
+    fn encode(&self) -> String {
+        format!("{} {} {} {}", self.phase.name(), self.name, self.source, self.schema)
+    }
+
+    fn decode(text: &str) -> Option<State> {
+        let [phase, name, source, schema] = <[&str; 4]>::try_from(Vec::from_iter(text.split(' '))).ok()?;
+        let phase = Phase::ALL.into_iter().find(|known| known.name() == phase)?;
+        // The name goes into statements without quotes.
+        let is_plain = name.strip_prefix(NAME_PREFIX)?.bytes().all(|byte| byte.is_ascii_hexdigit());
+        is_plain.then(|| State { phase, name: name.to_owned(), source: source.to_owned(), schema: schema.to_owned() })
+    }
+
+    /// Returns the state of the migration into `target`, or `None` if none has begun.
+    pub async fn read(target: &Target) -> anyhow::Result<Option<State>> {
+        let query = "SELECT setconfig FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase
+                     WHERE datname = current_database() AND setrole = 0";
+        let Some(row) = target.client.query_opt(query, &[]).await? else { return Ok(None) };
+        let settings: Vec<String> = row.try_get(0)?;
+        let stored = settings.iter().find_map(|setting| setting.strip_prefix(SETTING)?.strip_prefix('='));
+        stored.map(|text| State::decode(text).with_context(|| format!("the setting {SETTING} is damaged"))).transpose()
+    }
+
+    /// Stores the state, in the target's open transaction if there is one.
+    pub async fn write(&self, target: &Target) -> anyhow::Result<()> {
+        let (database, value) = (escape_identifier(&target.database), escape_literal(&self.encode()));
+        Ok(target.client.batch_execute(&format!("ALTER DATABASE {database} SET {SETTING} = {value}")).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_state_is_read_back() {
+        for phase in Phase::ALL {
+            let state = State { phase, ..State::new("7/5", digest("schema")) };
+            assert_eq!(State::decode(&state.encode()), Some(state));
+        }
+        assert_eq!(State::decode("following flaredb_migrate_1;DROP 7/5 0"), None);
+    }
+}

@@ -1,0 +1,62 @@
+//! Connections to PostgreSQL or FlareDB from a libpq connection string, for `flaredb migrate` and for subscriptions.
+//!
+//! `tokio-postgres` speaks the protocol. This module adds what it lacks of libpq's options, chiefly the verification of
+//! the server's certificate and client certificates.
+
+mod connection_string;
+mod tls;
+
+use std::{error::Error as _, future::poll_fn, io};
+
+use platform::clock::Tasks;
+use tokio_postgres::{
+    AsyncMessage, Client,
+    config::SslMode,
+    error::{DbError, SqlState},
+};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+pub use self::connection_string::ConnectionString;
+
+/// Connects to the server that a connection string or URI names; see [`ConnectionString::connect`].
+pub async fn connect(conninfo: &str) -> anyhow::Result<Client> {
+    ConnectionString::parse(conninfo)?.connect().await
+}
+
+/// Returns whether a connection without TLS may succeed after this failure of one with TLS.
+fn is_refusal_of_tls(error: &tokio_postgres::Error) -> bool {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+    cause.is_some_and(|cause| cause.kind() == io::ErrorKind::InvalidData)
+        || error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION)
+}
+
+impl ConnectionString {
+    /// Connects, and serves the connection in a task of the current tokio runtime until the client is dropped. If the
+    /// server refuses, the error is a [`tokio_postgres::Error`].
+    pub async fn connect(&self) -> anyhow::Result<Client> {
+        self.connect_with_notices(drop).await
+    }
+
+    /// Like [`ConnectionString::connect`]. Calls `on_notice` with each notice, before its statement completes.
+    pub async fn connect_with_notices(
+        &self,
+        mut on_notice: impl FnMut(DbError) + Send + 'static,
+    ) -> anyhow::Result<Client> {
+        let (mut config, tls) = (self.config()?, MakeRustlsConnect::new((*self.tls()?).clone()));
+        let (client, mut connection) = match config.connect(tls.clone()).await {
+            Err(error) if config.get_ssl_mode() == SslMode::Prefer && is_refusal_of_tls(&error) => {
+                config.ssl_mode(SslMode::Disable).connect(tls).await.map_err(|_| error)?
+            }
+            outcome => outcome?,
+        };
+        Tasks::default().run("connection to PostgreSQL", async move {
+            // An error of the connection also fails the client's calls, which report it.
+            while let Some(Ok(message)) = poll_fn(|task| connection.poll_message(task)).await {
+                if let AsyncMessage::Notice(notice) = message {
+                    on_notice(notice);
+                }
+            }
+        });
+        Ok(client)
+    }
+}
