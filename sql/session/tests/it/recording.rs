@@ -84,23 +84,31 @@ const SETUP: &str = "DROP TABLE IF EXISTS t, u, child CASCADE; CREATE TABLE t (i
 const TRANSACTIONS: [(&str, &str); 13] = [
     ("INSERT INTO t VALUES (9, 9), (8, 8) / UPDATE t SET v = 7 WHERE id = 9 / DELETE FROM t WHERE id = 9",
         "t +9,9; t +8,8; t -9,9 +9,7; t -9,7"),
-    ("DELETE FROM t WHERE id = 1 / INSERT INTO t VALUES (1, 5) / UPDATE t SET id = 6 WHERE id = 1 / UPDATE t SET v = v WHERE id = 6",
+    ("DELETE FROM t WHERE id = 1 / INSERT INTO t VALUES (1, 5) / UPDATE t SET id = 6 WHERE id = 1 / \
+        UPDATE t SET v = v WHERE id = 6",
         "t -1,1; t +1,5; t -1,5 +6,5; t -6,5 +6,5"),
     ("UPDATE t SET id = id + 1", "t -2,2 +3,2; t -1,1 +2,1; child -7,2 +7,3"),
     ("UPDATE t SET v = v + 1 WHERE id IN (1, 2)", "t -2,2 +2,3; t -1,1 +1,2"),
     ("DROP TABLE child / UPDATE t SET v = 3 - v", "t -1,1; t -2,2 +2,1; t +1,2"),
     ("DELETE FROM t WHERE id = 2", "t -2,2; child -7,2"),
-    ("UPDATE t SET v = 3 WHERE id = 1 / SAVEPOINT s / UPDATE t SET v = 4 WHERE id = 1 / DELETE FROM t / ROLLBACK TO s / UPDATE t SET v = 5 WHERE id = 1",
+    ("UPDATE t SET v = 3 WHERE id = 1 / SAVEPOINT s / UPDATE t SET v = 4 WHERE id = 1 / DELETE FROM t / \
+        ROLLBACK TO s / UPDATE t SET v = 5 WHERE id = 1",
         "t -1,1 +1,3; t -1,3 +1,5"),
-    ("DELETE FROM child / TRUNCATE t CASCADE / INSERT INTO t VALUES (2, 2), (1, 1) / UPDATE t SET id = 3 WHERE id = 1 / DELETE FROM t WHERE v = 2",
+    ("DELETE FROM child / TRUNCATE t CASCADE / INSERT INTO t VALUES (2, 2), (1, 1) / \
+        UPDATE t SET id = 3 WHERE id = 1 / DELETE FROM t WHERE v = 2",
         "child -7,2; truncate 2; t +2,2; t +1,1; t -1,1 +3,1; t -2,2"),
-    ("CREATE TABLE u (id int PRIMARY KEY, v int) / INSERT INTO u VALUES (1, 1) / SAVEPOINT s / ALTER TABLE u RENAME TO x / INSERT INTO x VALUES (2, 2) / ROLLBACK TO s / UPDATE u SET v = 5 WHERE id = 1",
+    ("CREATE TABLE u (id int PRIMARY KEY, v int) / INSERT INTO u VALUES (1, 1) / SAVEPOINT s / \
+        ALTER TABLE u RENAME TO x / INSERT INTO x VALUES (2, 2) / ROLLBACK TO s / UPDATE u SET v = 5 WHERE id = 1",
         "u +1,1; u -1,1 +1,5"),
-    ("INSERT INTO t VALUES (3, 3) / ALTER TABLE t ALTER v TYPE text USING v || 'x' / DELETE FROM t WHERE id = 3 / ALTER TABLE t DROP v / INSERT INTO t VALUES (4) / DROP TABLE t CASCADE",
+    ("INSERT INTO t VALUES (3, 3) / ALTER TABLE t ALTER v TYPE text USING v || 'x' / DELETE FROM t WHERE id = 3 / \
+        ALTER TABLE t DROP v / INSERT INTO t VALUES (4) / DROP TABLE t CASCADE",
         "t +3,3; t -3,3x; t +4"),
-    ("CREATE MATERIALIZED VIEW m AS TABLE t / CREATE TABLE u AS TABLE t / REFRESH MATERIALIZED VIEW m", "u +1,1; u +2,2"),
-    ("CREATE SCHEMA first / SET LOCAL search_path = first, public / CREATE TABLE t AS SELECT 5 FROM t WHERE id = 1", "t +5"),
-    ("SELECT pg_logical_emit_message(true, 'a', 'x') / DELETE FROM child / SAVEPOINT s / SELECT pg_logical_emit_message(true, 'b', 'x'), pg_logical_emit_message(false, 'c', 'x') / ROLLBACK TO s",
+    ("CREATE MATERIALIZED VIEW m AS TABLE t / CREATE TABLE u AS TABLE t / \
+        REFRESH MATERIALIZED VIEW m", "u +1,1; u +2,2"),
+    ("CREATE SCHEMA first / SET LOCAL search_path = first, public / \
+        CREATE TABLE t AS SELECT 5 FROM t WHERE id = 1", "t +5"),
+    ("SELECT pg_logical_emit_message(true, 'a', 'x') / DELETE FROM child / SAVEPOINT s / \
+        SELECT pg_logical_emit_message(true, 'b', 'x'), pg_logical_emit_message(false, 'c', 'x') / ROLLBACK TO s",
         "message c; message a; child -7,2"),
 ];
 
