@@ -121,7 +121,7 @@ impl GroupTable {
 
     /// Reads the next row from `overflow`. Returns `true` if there is one and it has the same key as the previous row.
     fn read_record(&mut self) -> SqlResult<bool> {
-        let Some((key, record)) = self.overflow.as_mut().map_or(Ok(None), Sorter::next)? else {
+        let Some((key, record)) = self.overflow.as_mut().map_or(Ok(None), Sorter::read)? else {
             (self.overflow, self.has_record) = (None, false);
             return Ok(false);
         };
