@@ -66,9 +66,9 @@ struct Locks {
     by_key: BTreeMap<Bytes, MemoryLock>,
     /// The number of commit timestamps chosen so far.
     turns: u64,
-    /// The highest commit timestamp of a serializable 1PC. Later commits must not use a lower one, or they could change
-    /// rows that this 1PC has already validated as unchanged.
-    chosen_by_reader: Timestamp,
+    /// The lowest timestamp that a commit may still demand. Below it, the commit could change rows that a serializable
+    /// 1PC has already validated as unchanged, or that the change feed has already read.
+    min_exact_commit_ts: Timestamp,
 }
 
 /// The value of `MemoryLock::turn` for a write that has not chosen its commit timestamp yet.
@@ -109,6 +109,14 @@ impl ConcurrencyManager {
     /// Raises `max_ts` to `ts`. Call it before reading a snapshot at `ts`.
     pub fn raise(&self, ts: Timestamp) {
         self.max_ts.fetch_max(ts.0, Ordering::SeqCst);
+    }
+
+    /// Like [`ConcurrencyManager::raise`], for a timestamp that PD need not have issued to the reader. A serializable
+    /// transaction may have validated its reads at `ts`, so this also rules out a commit at exactly `ts`.
+    pub fn close(&self, ts: Timestamp) {
+        let mut locks = self.locks.lock();
+        locks.min_exact_commit_ts = locks.min_exact_commit_ts.max(ts.next());
+        self.raise(ts);
     }
 
     /// Returns a timestamp at or above every snapshot read on this store.
@@ -246,7 +254,7 @@ impl MemoryLockGuard {
         // it could run ahead of PD.
         self.concurrency.raise(before);
         let commit_ts = before.next();
-        locks.chosen_by_reader = locks.chosen_by_reader.max(commit_ts);
+        locks.min_exact_commit_ts = locks.min_exact_commit_ts.max(commit_ts);
         ChosenCommitTs { commit_ts, turn: self.promise(&mut locks, commit_ts) }
     }
 
@@ -254,7 +262,7 @@ impl MemoryLockGuard {
     /// the store has already served a read at a later timestamp.
     pub fn take_commit_ts(&self, commit_ts: Timestamp) -> bool {
         let mut locks = self.concurrency.locks.lock();
-        if self.concurrency.max_ts().max(locks.chosen_by_reader) > commit_ts {
+        if self.concurrency.max_ts().max(locks.min_exact_commit_ts) > commit_ts {
             return false;
         }
         self.promise(&mut locks, commit_ts);
@@ -352,6 +360,15 @@ mod tests {
         assert!(write.take_commit_ts(Timestamp(50)));
         assert!(shared.in_flight_on([&key("a")], Timestamp(49)).is_none());
         assert!(shared.in_flight_on([&key("a")], Timestamp(50)).is_some());
+    }
+
+    #[test]
+    fn nothing_commits_at_a_closed_timestamp() {
+        let shared = Arc::new(ConcurrencyManager::default());
+        shared.close(Timestamp(50));
+        let write = shared.publish(vec![key("a")], Timestamp(10));
+        assert!(!write.take_commit_ts(Timestamp(50)));
+        assert_eq!(write.choose_commit_ts(Timestamp(10)), Timestamp(51));
     }
 
     #[test]

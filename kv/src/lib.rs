@@ -47,6 +47,8 @@
 //! - **Historical reads** are served by any replica that has all commits up to the read's timestamp. Leaders publish
 //!   such a timestamp every half second, one second behind PD's time ([`service`], `follower_read.rs`), and clients ask
 //!   their own node's store first ([`client`], `follower_read.rs`).
+//! - **The change feed** returns what was committed between two timestamps, and keeps later commits above them. Each
+//!   store indexes its recent writes for it ([`feed`]).
 //! - **Garbage collection**: every store refuses reads and prewrites below PD's safe point. Then the locks below it are
 //!   resolved, and obsolete versions are deleted through the Raft log ([`gc`]). Each client reports its oldest
 //!   transaction, which holds the safe point back.
@@ -57,7 +59,7 @@
 //!
 //! These modules are pure (no clock, no lock, no `async`): [`blocks`], [`graphs`], [`row_cache`], [`codec`], [`mvcc`],
 //! [`txn`], [`gc`], [`latch`], [`row_locks`], [`deadlock`], [`client::region_map`], [`client::committer`],
-//! `client::read_set`. [`Service`] and [`Client`] do the waiting and sending for them.
+//! `client::read_set`, [`feed`]. [`Service`] and [`Client`] do the waiting and sending for them.
 //!
 //! This crate knows nothing of SQL rows or tables, and opens no sockets.
 
@@ -68,6 +70,7 @@ mod concurrency;
 pub mod deadlock;
 pub mod driver;
 mod error;
+pub mod feed;
 mod flow_control;
 pub mod gc;
 #[cfg(test)]
@@ -100,6 +103,7 @@ pub use driver::{
     StoreScan,
 };
 pub use error::Error;
+pub use feed::{Change, ChangeScan, FeedLimits, FeedOptions};
 pub use flow_control::Replication;
 pub use graphs::{DistanceToQuery, EntrySink, KeyTest, VectorGraph, VectorSearch};
 pub use jobs::{Job, JobKind, JobScheduler};

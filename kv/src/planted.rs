@@ -90,6 +90,11 @@ pub enum Planted {
     /// Injected store bug: a leader's row cache answers its own gateway without raising `max_ts`, and without regard
     /// to writes in flight.
     CachedWithoutMaxTs,
+    /// Injected store bug: the change feed ignores locks, so its resolved timestamp passes commits that are under way.
+    FeedPassesLocks,
+    /// Injected store bug: the change feed's page of a region that was split claims the range from before the split,
+    /// so the changes of the new regions are lost.
+    FeedIgnoresSplit,
 }
 
 /// The deliberate bug that a test has injected into a client or a store, if any.

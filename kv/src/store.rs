@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use proto::{Batch, Epoch, KeyRange, Region, RegionId, Timestamp, wire::RegionError};
 use raftstore::{
-    ProposeError, RegionSnapshot, ReplicaStatus, StoreHandle, Target,
+    ProposeError, RegionSnapshot, ReplicaStatus, ReplicaView, StoreHandle, Target,
     engine::{EngineError, Observer, Snapshot, SortedRecords},
 };
 
@@ -58,6 +58,12 @@ pub trait RegionStore: Send + Sync + 'static {
     /// Returns the current status of all replicas, and an engine snapshot taken afterwards. Checks no leader lease, and
     /// wakes no hibernating region.
     async fn look(&self) -> (Vec<ReplicaStatus>, Arc<dyn Snapshot>);
+    /// Returns the last published state of all replicas. A replica publishes a change before it sends a message.
+    fn replica_views(&self) -> Vec<Arc<ReplicaView>>;
+    /// Returns the last published state of the region's replica, if this store has one.
+    fn replica_view(&self, region: RegionId) -> Option<Arc<ReplicaView>>;
+    /// Returns a snapshot of the engine, without checking any region's leadership.
+    fn engine_snapshot(&self) -> Arc<dyn Snapshot>;
 }
 
 #[async_trait]
@@ -108,5 +114,14 @@ impl RegionStore for StoreHandle {
     }
     async fn look(&self) -> (Vec<ReplicaStatus>, Arc<dyn Snapshot>) {
         StoreHandle::look(self).await
+    }
+    fn replica_views(&self) -> Vec<Arc<ReplicaView>> {
+        self.views()
+    }
+    fn replica_view(&self, region: RegionId) -> Option<Arc<ReplicaView>> {
+        self.status(region).map(|status| status.view)
+    }
+    fn engine_snapshot(&self) -> Arc<dyn Snapshot> {
+        StoreHandle::engine_snapshot(self)
     }
 }

@@ -32,6 +32,8 @@
 //! | **Validation** | a serializable transaction's check that the spans it read are unchanged at its commit timestamp |
 //! | **Async commit** | a multi-region commit that takes effect once all keys (primary and secondaries) are locked |
 //! | **Safe point** | the timestamp below which snapshots are refused; versions that only they can see are deleted |
+//! | **Change feed, step** | the committed writes of key ranges; its part between two timestamps; see `kv::feed` |
+//! | **Resolved timestamp** | a timestamp at or below which nothing can commit any more in a key range |
 //! | **Namespace** | a named part of the key space for the public KV service, strong or eventual; see `kv::space` |
 //! | **Spare follower** | a follower that the leader's next quorum does not need; it gets its appends in batches |
 //! | **Segment** | a key range in the row cache, with the newest version of each key |

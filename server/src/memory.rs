@@ -5,6 +5,7 @@
 //! | sorts, aggregates, joins, cursors, trigger queues | 1/4 | spill to disk |
 //! | graphs of vector indexes, then column blocks | 1/4 | searches and scans read the row store |
 //! | row cache | 1/16, and what graphs and column blocks do not use | eviction |
+//! | keys of recent writes, while a change feed is read | 1/64 | the feed scans the tables |
 //! | RocksDB's block cache | 1/8 | eviction |
 //! | RocksDB's memtables | 3/32, 192 MiB at most | flush |
 //! | long messages of clients | 1/8 | 53200 |
@@ -106,12 +107,13 @@ impl Budget {
     pub fn queries(self) -> usize {
         self.bytes / 4
     }
-    /// Returns the memory limits of one node's columnar cache (column blocks) and row cache.
+    /// Returns the memory limits of one node's column blocks, row cache and index of recent writes.
     pub fn caches(self) -> kv::CacheLimits {
         let own = self.bytes / self.nodes;
         kv::CacheLimits {
             blocks: kv::BlockLimits { memory_bytes: own / 4, ..Default::default() },
             rows: kv::RowCacheLimits { memory_bytes: own / 16, ..Default::default() },
+            feed: kv::FeedLimits { memory_bytes: own / 64, ..Default::default() },
         }
     }
     /// The sizes of one node's RocksDB block cache and memtables.

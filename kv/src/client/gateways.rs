@@ -49,14 +49,19 @@ impl Client {
         Ok(stores)
     }
 
+    /// Returns the ids of the cluster's stores, from a list that is at most `age` old.
+    pub(super) async fn recent_stores(&self, age: Duration) -> Result<Vec<StoreId>, Error> {
+        let known = self.inner.stores.lock().clone();
+        match known.filter(|(_, asked)| self.inner.clock.now().since(*asked) < age) {
+            Some((stores, _)) => Ok(stores),
+            None => self.store_ids().await,
+        }
+    }
+
     /// Sends a table lock request to all gateways, using a briefly cached list of stores. A node that has just joined
     /// may be missed, and is then treated like one that is down.
     async fn ask_recent_gateways(&self, body: gateway_request::Body) -> Result<Vec<GatewayResponse>, Error> {
-        let known = self.inner.stores.lock().clone();
-        let stores = match known.filter(|(_, asked)| self.inner.clock.now().since(*asked) < STORES_RECENT) {
-            Some((stores, _)) => stores,
-            None => self.store_ids().await?,
-        };
+        let stores = self.recent_stores(STORES_RECENT).await?;
         of_gateways(self.ask_stores(stores, kv_request::Body::Gateway(GatewayRequest { body: Some(body) })).await)
     }
 

@@ -19,6 +19,7 @@ mod cleanup;
 mod commit;
 pub mod committer;
 pub(crate) mod conflicts;
+mod feed;
 mod follower_read;
 mod gateways;
 mod held_locks;
@@ -71,6 +72,7 @@ use region_map::RegionMap;
 use speculation::HotRows;
 
 pub(crate) use buffer::cover_up_to;
+pub use feed::ChangeScan;
 pub use region_map::Route;
 pub use reinsert::ReinsertedKey;
 pub use round_trips::RoundTrips;

@@ -30,7 +30,7 @@ use super::{
 };
 
 /// How many locks of a transaction are resolved together when an operation on many keys finds one of them.
-const SWEEP: u32 = 1024;
+pub(super) const SWEEP: u32 = 1024;
 
 /// The state of one operation's waits for other transactions' locks.
 pub(crate) struct LockWait {
@@ -112,10 +112,7 @@ impl Client {
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let why = || format!("key {} is locked by transaction {}", crate::error::hex(&lock.key), lock.start_ts);
-            let start_ts = Timestamp(lock.start_ts);
-            let now = self.timestamp().await?;
-            let expired = now.physical_ms() >= start_ts.physical_ms().saturating_add(lock.ttl_ms);
-            match self.ask_primary(&lock.primary, start_ts, now, wait.read_ts, expired, deadline).await? {
+            match self.outcome_of(lock, wait.read_ts, deadline).await? {
                 TxnOutcome::Committed(commit_ts) => self.resolve(lock, commit_ts, wait.neighbours, deadline).await,
                 TxnOutcome::RolledBack => self.resolve(lock, Timestamp::ZERO, wait.neighbours, deadline).await,
                 TxnOutcome::Above => {
@@ -128,6 +125,19 @@ impl Client {
                 }
             }
         })
+    }
+
+    /// Returns the status of the transaction that owns `lock`, and ends the transaction if its TTL has expired. A large
+    /// transaction is pushed above `read_ts`.
+    pub(super) async fn outcome_of(
+        &self,
+        lock: &LockRecord,
+        read_ts: Option<Timestamp>,
+        deadline: Deadline,
+    ) -> Result<TxnOutcome, Error> {
+        let (start_ts, now) = (Timestamp(lock.start_ts), self.timestamp().await?);
+        let expired = now.physical_ms() >= start_ts.physical_ms().saturating_add(lock.ttl_ms);
+        self.ask_primary(&lock.primary, start_ts, now, read_ts, expired, deadline).await
     }
 
     /// Asks the region of a transaction's primary key for the transaction's status. If its TTL has expired at `now`,
@@ -251,7 +261,7 @@ impl Client {
     }
 
     /// Commits the lock of a finished transaction at `commit_ts`, or rolls it back if `commit_ts` is zero.
-    async fn resolve(
+    pub(super) async fn resolve(
         &self,
         lock: &LockRecord,
         commit_ts: Timestamp,

@@ -30,7 +30,7 @@ use proto::{
     },
 };
 use raftstore::{
-    Instant, MonotonicClock, ProposeError, RegionSnapshot, ReplicaStatus, Target,
+    Instant, MonotonicClock, ProposeError, RegionSnapshot, ReplicaStatus, ReplicaView, Target,
     engine::{Cf, Engine, EngineError, Observer, Snapshot, SortedRecords, WriteBatch, WriteOp, memory::MemoryEngine},
 };
 
@@ -236,6 +236,19 @@ impl RegionStore for LocalStore {
     /// Returns no replicas, because local regions never hibernate.
     async fn look(&self) -> (Vec<ReplicaStatus>, Arc<dyn Snapshot>) {
         (Vec::new(), self.engine.snapshot())
+    }
+
+    // There are no Raft replicas, so the change feed reads region by region.
+    fn replica_views(&self) -> Vec<Arc<ReplicaView>> {
+        Vec::new()
+    }
+
+    fn replica_view(&self, _region: RegionId) -> Option<Arc<ReplicaView>> {
+        None
+    }
+
+    fn engine_snapshot(&self) -> Arc<dyn Snapshot> {
+        self.engine.snapshot()
     }
 }
 
@@ -478,6 +491,8 @@ impl Pd for LocalPd {
 mod cached_reads;
 #[cfg(test)]
 mod chaos;
+#[cfg(test)]
+mod feed;
 #[cfg(test)]
 mod order;
 #[cfg(test)]

@@ -157,6 +157,30 @@ pub fn is_rollback(record: &[u8]) -> bool {
     record == [FORMAT, ROLLBACK]
 }
 
+/// The fixed fields of a lock that becomes a put or a delete if its transaction commits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PendingChange {
+    /// The start timestamp of the owning transaction.
+    pub start_ts: Timestamp,
+    /// The lock blocks reads from this timestamp on; see [`Lock::blocks_read_at`].
+    pub earliest_commit_ts: Timestamp,
+    /// Whether a large transaction has written the lock before its commit.
+    pub is_spilled: bool,
+}
+
+/// Reads the fixed fields of an encoded lock without decoding the rest. Returns `None` for a rollback record, and for a
+/// lock that changes nothing.
+pub fn pending_change(record: &[u8]) -> Option<PendingChange> {
+    /// The bits of the kind byte that are not flags.
+    const KIND_BITS: u8 = 0x03;
+    let mut header = record.get(1..HEADER_LEN)?;
+    let (kind, start_ts, _ttl_ms, min_commit_ts) =
+        (header.get_u8(), header.get_u64(), header.get_u64(), header.get_u64());
+    let (start_ts, earliest_commit_ts) = (Timestamp(start_ts), Timestamp(start_ts.max(min_commit_ts)));
+    let change = PendingChange { start_ts, earliest_commit_ts, is_spilled: kind & SPILLED != 0 };
+    (kind & KIND_BITS != WriteKind::Lock as u8).then_some(change)
+}
+
 /// Returns the start timestamp of an encoded lock without decoding the rest, or `None` for a rollback record.
 pub fn start_ts_of(record: &[u8]) -> Option<Timestamp> {
     let start_ts = record.get(2..10).filter(|_| record[0] == FORMAT)?;

@@ -11,10 +11,11 @@ use raftstore::{
 };
 use smallvec::SmallVec;
 
-use super::{Call, cache_fill::FillQueue, cached_read::CachedReadCounts};
+use super::{Call, cache_fill::FillQueue, cached_read::CachedReadCounts, pushed_commits::PushedCommits};
 use crate::{
     VectorGraph,
     blocks::BlockCache,
+    feed::index::FeedIndex,
     graphs::{GraphCache, RecentVersions},
     mvcc::Reader,
     planted::Planted,
@@ -35,7 +36,8 @@ pub(super) struct Graph {
 /// A graph that searches and a background task share. Lock it before the cache of graphs, never after.
 pub(super) type SharedGraph = Arc<RwLock<Graph>>;
 
-/// A store's volatile caches. The column blocks, the graphs and the row cache are updated from the engine's writes.
+/// A store's volatile caches. The column blocks, the graphs, the row cache and the change feed's index are updated from
+/// the engine's writes.
 #[derive(Default)]
 pub(super) struct Caches {
     pub(super) blocks: Mutex<BlockCache>,
@@ -44,6 +46,8 @@ pub(super) struct Caches {
     pub(super) fills: Mutex<FillQueue>,
     pub(super) cached_reads: CachedReadCounts,
     pub(super) tickets: Mutex<TicketTable>,
+    pub(super) feed: Mutex<FeedIndex>,
+    pub(super) pushed_commits: Mutex<PushedCommits>,
 }
 
 impl Caches {
@@ -59,7 +63,12 @@ impl Caches {
 }
 
 impl Observer for Caches {
+    fn writing(&self, ops: &[WriteOp]) {
+        self.feed.lock().writing(ops);
+    }
+
     fn written(&self, ops: &[WriteOp]) {
+        self.feed.lock().written(ops);
         let runs = ops.chunks(RUN_OPS).map(|run| (run, (ops.len() > RUN_OPS).then(|| extent(run)).flatten()));
         let runs = SmallVec::<[_; 1]>::from_iter(runs);
         let mut blocks = self.blocks.lock();
@@ -82,6 +91,11 @@ impl Observer for Caches {
         self.blocks.lock().forget(range);
         self.graphs.lock().forget(range);
         self.rows.write().forget(range);
+    }
+
+    fn restored(&self, range: &KeyRange) {
+        self.ingested(range);
+        self.feed.lock().restored(range);
     }
 }
 

@@ -56,11 +56,12 @@ pub struct FollowerReads {
 }
 
 impl Service {
-    /// Periodically publishes the timestamp up to which followers may serve reads of the regions led here. Never
-    /// returns.
+    /// Periodically publishes the timestamp up to which followers may serve reads of the regions led here, and
+    /// maintains the change feed's index. Never returns.
     pub async fn keep_resolving(self) {
         loop {
             self.inner.clock.sleep(EVERY).await;
+            self.inner.caches.feed.lock().expire(self.inner.clock.now());
             self.resolve_past().await;
         }
     }
@@ -71,8 +72,13 @@ impl Service {
         if led.is_empty() {
             return;
         }
+        let unknown_bounds = inner.caches.feed.lock().unknown_bounds();
         // Without PD the timestamp cannot advance.
         let Ok(now) = inner.pd_time.fresh().await else { return };
+        if let Some(token) = unknown_bounds {
+            inner.caches.feed.lock().bound(token, now);
+        }
+        led.iter().for_each(|region| inner.caches.feed.lock().separate(&region.range));
         let ts = Timestamp::new(now.physical_ms().saturating_sub(LAG.as_millis() as u64), now.logical());
         let ts = if inner.plant.has(Planted::ResolveWithoutMaxTs) { now } else { ts };
         let announced = !inner.plant.has(Planted::ResolveWithoutMaxTs);

@@ -26,6 +26,7 @@ mod cache_fill;
 mod cached_read;
 mod caches;
 mod callers;
+mod feed;
 mod follower_read;
 mod graph_tasks;
 mod hibernated_regions;
@@ -36,6 +37,7 @@ mod locking;
 mod nearest;
 mod pd_time;
 mod proposal;
+mod pushed_commits;
 mod quiesce;
 mod read;
 mod safe_point;
@@ -70,6 +72,7 @@ use crate::{
     blocks::{BlockCache, BlockLimits},
     client::{Client, conflicts::ConflictTracker},
     concurrency::ConcurrencyManager,
+    feed::{FeedLimits, index::FeedIndex},
     graphs::GraphCache,
     planted::PlantedSlot,
     row_cache::{RowCache, RowCacheLimits},
@@ -105,6 +108,8 @@ pub struct CacheLimits {
     pub blocks: BlockLimits,
     /// The limits of the row cache.
     pub rows: RowCacheLimits,
+    /// The limits of the change feed's index of recent writes.
+    pub feed: FeedLimits,
 }
 
 /// The kv service of one store. Cheap to clone.
@@ -194,6 +199,7 @@ impl Service {
         *self.inner.caches.blocks.lock() = BlockCache::new(limits.blocks);
         *self.inner.caches.graphs.lock() = GraphCache::new(limits.blocks.memory_bytes);
         *self.inner.caches.rows.write() = RowCache::new(limits.rows);
+        *self.inner.caches.feed.lock() = FeedIndex::new(limits.feed);
         self
     }
 
@@ -336,6 +342,7 @@ impl Inner {
             Body::Tickets(request) => Box::pin(call.tickets(request)).await,
             Body::Reorder(request) => Ok(call.reorder(request)),
             Body::Size(request) => Box::pin(call.size(request)).await,
+            Body::Feed(request) => Box::pin(call.feed(request)).await,
             Body::Gateway(request) => Box::pin(call.gateway(request)).await,
         }?;
         reply.response.newest_reads = self.concurrency.newest().told();

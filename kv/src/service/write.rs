@@ -7,7 +7,7 @@ use proto::{
         CheckSecondariesRequest, CheckSecondariesResponse, CheckTxnRequest, CheckTxnResponse, CommitRequest,
         CommitResponse, HeartbeatTxnRequest, HeartbeatTxnResponse, KeyError, Mutation, MutationKind, NewestReads,
         PrewriteRequest, RegionError, ResolveRequest, ResolveResponse, RollbackRequest, RollbackResponse, RowLockMode,
-        UnsafeDeleteRangeRequest, UnsafeDeleteRangeResponse, kv_response::Body,
+        UnsafeDeleteRangeRequest, UnsafeDeleteRangeResponse, key_error, kv_response::Body,
     },
 };
 use raftstore::{ProposeError, RegionSnapshot, Target};
@@ -171,7 +171,7 @@ impl Call<'_> {
         }
     }
 
-    async fn fresh_timestamp(&self) -> Result<Timestamp, RegionError> {
+    pub(super) async fn fresh_timestamp(&self) -> Result<Timestamp, RegionError> {
         let fresh = self.within("asking PD for a timestamp", self.inner.pd_time.fresh()).await?;
         fresh.map_err(|pd| RegionError::server_busy(&format!("{pd}; for a commit timestamp"), super::BUSY_BACKOFF_MS))
     }
@@ -195,6 +195,9 @@ impl Call<'_> {
         }
         let ends = Some(Timestamp(request.start_ts));
         let response = self.write(&request.keys, ends, |reader| txn::commit(reader, &request), refuse).await?;
+        if let Some(KeyError { kind: Some(key_error::Kind::CommitTsTooLow(_)) }) = &response.error {
+            self.inner.caches.pushed_commits.lock().insert(request.start_ts);
+        }
         Ok(reply(Body::Commit(response)))
     }
 
@@ -205,7 +208,10 @@ impl Call<'_> {
         Ok(reply(Body::Rollback(response)))
     }
 
-    pub(super) async fn check_txn(&self, request: CheckTxnRequest) -> Result<Reply, RegionError> {
+    pub(super) async fn check_txn(&self, mut request: CheckTxnRequest) -> Result<Reply, RegionError> {
+        if self.inner.caches.pushed_commits.lock().contains(request.start_ts) {
+            request.pass_ts = 0;
+        }
         let refuse = |error| CheckTxnResponse { outcome: None, passed: false, error: Some(error) };
         let keys = std::slice::from_ref(&request.primary);
         let evaluate = |reader: &Reader<'_>| {

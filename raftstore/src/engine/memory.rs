@@ -199,6 +199,7 @@ impl Engine for MemoryEngine {
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError> {
+        self.observer.writing(&batch.ops);
         let mut state = self.shared.state.write();
         state.sequence += 1;
         for op in &batch.ops {

@@ -7,13 +7,17 @@ use proto::KeyRange;
 
 use super::WriteOp;
 
-/// A listener for changes to the state engine. It is called on the writer's thread, after the change is visible and
-/// before the writer continues. It therefore sees a log entry's writes before the entry counts as applied.
+/// A listener for changes to the state engine. It is called on the writer's thread, before the writer continues. It
+/// therefore sees a log entry's writes before the entry counts as applied.
 pub trait Observer: Send + Sync + 'static {
+    /// Called before a batch with these operations becomes visible.
+    fn writing(&self, ops: &[WriteOp]);
     /// Called after the engine has written a batch with these operations.
     fn written(&self, ops: &[WriteOp]);
     /// Called after the engine has ingested files with keys in `range`.
     fn ingested(&self, range: &KeyRange);
+    /// Called after the engine has ingested files of a Raft snapshot of `range`, instead of [`Observer::ingested`].
+    fn restored(&self, range: &KeyRange);
 }
 
 /// Holds an engine's observer. An engine has at most one.
@@ -26,6 +30,10 @@ impl ObserverSlot {
         *self.0.write() = Some(observer);
     }
 
+    pub(super) fn writing(&self, ops: &[WriteOp]) {
+        self.0.read().iter().for_each(|observer| observer.writing(ops));
+    }
+
     pub(super) fn written(&self, ops: &[WriteOp]) {
         self.0.read().iter().for_each(|observer| observer.written(ops));
     }
@@ -34,5 +42,10 @@ impl ObserverSlot {
     /// because the engine does not know the files' keys.
     pub fn ingested(&self, range: &KeyRange) {
         self.0.read().iter().for_each(|observer| observer.ingested(range));
+    }
+
+    /// Notifies the observer that files of a Raft snapshot of `range` were ingested.
+    pub(crate) fn restored(&self, range: &KeyRange) {
+        self.0.read().iter().for_each(|observer| observer.restored(range));
     }
 }

@@ -275,6 +275,7 @@ impl Engine for RocksEngine {
                 }
             }
         }
+        self.observer.writing(&batch.ops);
         self.db.write(writes).map_err(io)?;
         self.observer.written(&batch.ops);
         Ok(())

@@ -441,6 +441,16 @@ impl StoreHandle {
         (replicas, self.shared.engine.snapshot())
     }
 
+    /// Returns the last published state of all replicas, by region id. It is cheaper than [`StoreHandle::statuses`].
+    pub fn views(&self) -> Vec<Arc<ReplicaView>> {
+        self.shared.replicas.all().iter().map(|replica| replica.view()).collect()
+    }
+
+    /// Takes a snapshot of the state engine, without checking any region's leadership.
+    pub fn engine_snapshot(&self) -> Arc<dyn Snapshot> {
+        self.shared.engine.snapshot()
+    }
+
     /// Registers `observer` to be notified of all later writes to the state engine. It replaces any earlier observer.
     pub fn observe(&self, observer: Arc<dyn Observer>) {
         self.shared.engine.observer().set(observer);

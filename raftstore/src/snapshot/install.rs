@@ -183,7 +183,7 @@ impl SnapshotInstaller {
                 let clear = |r: &KeyRange| WriteOp::DeleteRange(cf, r.start.clone(), r.end.clone());
                 self.write(self.task.cleared.iter().map(clear).collect())?;
                 self.engine.ingest(&self.task.folder, &self.task.content.parts, cf)?;
-                self.engine.observer().ingested(&self.task.content.region.range);
+                self.engine.observer().restored(&self.task.content.region.range);
                 if at + 1 < PART_FAMILIES.len() { Step::Replace(at + 1) } else { Step::Settle }
             }
             Step::Settle => {

@@ -48,6 +48,7 @@ pub fn is_short(request: &KvRequest) -> bool {
         Some(Body::Scan(scan)) => scan.is_bulk || !scan.pushdown.is_empty() || scan.changed_after != 0,
         Some(Body::ScanSpans(scan)) => scan.limit > kv::SHORT_SCAN_ROWS,
         Some(Body::Resolve(resolve)) => resolve.range.is_some() || resolve.neighbours > 0,
+        Some(Body::Feed(_)) => true,
         Some(Body::Load(_) | Body::FindLocks(_) | Body::Size(_) | Body::Sleepers(_) | Body::DropGenerations(_)) => true,
         _ => false,
     };

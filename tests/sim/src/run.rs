@@ -35,6 +35,7 @@ use crate::{
         append::Append,
         bank::Bank,
         blocks::Blocks,
+        feed::{FeedApplication, FeedWorkload},
         large::SpillingApplication,
         register::Register,
         row_locks::RowLockWorkload,
@@ -133,6 +134,8 @@ pub enum Kind {
     /// The SQL register workload ([`Kind::SqlRegister`]) on nodes that are short of CPU.
     #[cfg(feature = "sql")]
     Starved,
+    /// Mirrors of tables that replay the change feed, beside all kinds of commits and bulk loads.
+    Feed,
 }
 
 /// All kinds of runs in this build.
@@ -174,6 +177,7 @@ pub const KINDS: &[Kind] = &[
     Kind::Placement,
     #[cfg(feature = "sql")]
     Kind::Starved,
+    Kind::Feed,
 ];
 
 impl Kind {
@@ -182,7 +186,7 @@ impl Kind {
         match self {
             Kind::Stores => ([faults::USUAL, &[Fault::HeirDies]].concat(), TORMENT),
             Kind::Register | Kind::PublicKv => ([faults::USUAL, faults::DEAD_DISKS].concat(), TORMENT),
-            Kind::Bank | Kind::RowLock => (faults::USUAL.to_vec(), TORMENT),
+            Kind::Bank | Kind::RowLock | Kind::Feed => (faults::USUAL.to_vec(), TORMENT),
             Kind::FollowerRead | Kind::LargeTxn | Kind::ColumnBlocks => (faults::USUAL.to_vec(), TORMENT),
             Kind::Append | Kind::AppendSnapshot | Kind::AppendCommitted => (faults::USUAL.to_vec(), TORMENT),
             Kind::AppendContended => (faults::DELAYS.to_vec(), TORMENT),
@@ -272,6 +276,7 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
             perform(kind, world.clone(), nodes, Arc::new(Bank::default()))
         }
         Kind::ColumnBlocks => perform(kind, world.clone(), nodes(&world), Arc::new(Blocks::default())),
+        Kind::Feed => perform(kind, world.clone(), feed_nodes(&world, settings), Arc::new(FeedWorkload::default())),
         Kind::RowLock => perform(kind, world.clone(), nodes(&world), Arc::new(RowLockWorkload::default())),
         Kind::FollowerRead => {
             let nodes = Nodes::cluster_with(world.clone(), NODES, settings.clone(), KvOnly, stale_reads::rules());
@@ -323,6 +328,11 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
             perform(kind, world.clone(), gateways, sql::checked::<Sessions<Placement>>())
         }
     }
+}
+
+/// Returns the cluster of the change feed's workload, whose GC lets a mirror lag for some seconds.
+fn feed_nodes(world: &World, settings: &Settings) -> Arc<Cluster<Nodes<FeedApplication>>> {
+    Nodes::cluster_with(world.clone(), NODES, settings.clone(), FeedApplication, stale_reads::rules())
 }
 
 /// Runs a workload of SQL sessions on the usual cluster.

@@ -173,6 +173,10 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::SkipMinCommitTsPush),
     #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::FeedPassesLocks),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::FeedIgnoresSplit),
+    #[cfg(feature = "planted-bugs")]
     Bug::Pd(pd::Planted::TsoWindowNotPersisted),
     #[cfg(feature = "planted-bugs")]
     Bug::Pd(pd::Planted::RemovalBelowQuorum),

@@ -384,6 +384,14 @@ fn count(world: &World, asked: &Asked, answered: &Answered) {
             world.count("keys committed behind their locks", 1)
         }
         (Asked::CheckTxn(_), _) => world.count("primaries asked", 1),
+        (Asked::Feed(_), Answered::Feed(feed)) => {
+            for page in &feed.pages {
+                world.count("feed pages of hibernating regions", u64::from(!page.voters.is_empty()));
+                world.count("feed pages by ordinary routing", u64::from(page.region_id == 0));
+                world.count("feed pages that are full", u64::from(page.more && page.lock.is_none()));
+                world.count("feed pages that end at a lock", u64::from(page.lock.is_some()));
+            }
+        }
         (Asked::UnsafeDeleteRange(_), _) => world.count("ranges deleted", 1),
         (Asked::Resolve(r), _) => world.count("locks resolved", r.keys.len() as u64),
         _ => {}

@@ -34,11 +34,11 @@ const PAUSE_MAX: Duration = Duration::from_millis(80);
 /// up to which followers may serve reads.
 const FOLLOWER_LAG_MS: u64 = 1_800;
 
-/// Limits for the columnar cache and the row cache. They are so small that entries are constantly merged, evicted and
-/// rejected.
+/// Limits for the stores' caches. They are so small that entries are constantly merged, evicted and rejected.
 pub const LIMITS: kv::CacheLimits = kv::CacheLimits {
     blocks: kv::BlockLimits { memory_bytes: 8 << 10, rows: 8 },
     rows: kv::RowCacheLimits { memory_bytes: 16 << 10, rows: 4 },
+    feed: kv::FeedLimits { memory_bytes: 8 << 10, listed_locks: 6, page_bytes: 2 << 10, page_records: 40 },
 };
 /// The payload of a scan request that makes the store's test scanner (`PairScan`) return keys without values.
 const ONLY_KEYS: Bytes = Bytes::from_static(b"keys");

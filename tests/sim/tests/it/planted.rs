@@ -253,6 +253,16 @@ fn reading_a_replica_before_it_has_applied_the_past_is_found() {
 }
 
 #[test]
+fn a_resolved_timestamp_that_passes_a_lock_is_found() {
+    must_be_found(Kind::Feed, 2, Bug::Kv(Kv::FeedPassesLocks));
+}
+
+#[test]
+fn a_change_lost_at_a_split_is_found() {
+    must_be_found(Kind::Feed, 10, Bug::Kv(Kv::FeedIgnoresSplit));
+}
+
+#[test]
 fn swapping_what_was_not_compared_is_found() {
     must_be_found(Kind::PublicKv, 20, Bug::Kv(Kv::SwapUnchecked));
 }

@@ -161,6 +161,30 @@ fn column_blocks_agree_with_the_row_store_and_loads_survive() {
 }
 
 #[test]
+fn replaying_the_change_feed_gives_the_tables() {
+    suite(
+        Kind::Feed,
+        &[
+            "elections",
+            "snapshots",
+            "versions collected",
+            "commits in one phase",
+            "locks of async commits",
+            "spilled transactions committed",
+            "spilled transactions rolled back",
+            "loaded ranges followed",
+            "changes replayed",
+            "mirrors compared",
+            "backlogs replayed",
+            "feed pages of hibernating regions",
+            "feed pages by ordinary routing",
+            "feed pages that are full",
+            "feed pages that end at a lock",
+        ],
+    );
+}
+
+#[test]
 fn row_locks_keep_transactions_off_each_other() {
     suite(
         Kind::RowLock,

@@ -13,6 +13,7 @@ const PURE: &[&str] = &[
     "raftstore/src/keys.rs",
     "raftstore/src/verify/tree.rs",
     "kv/src/blocks/",
+    "kv/src/feed/",
     "kv/src/graphs/",
     "sql/hnsw/src/",
     "kv/src/row_cache/",

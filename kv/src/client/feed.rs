@@ -1,0 +1,262 @@
+//! Reads one step of the change feed ([`crate::feed`]), in rounds.
+//!
+//! A round asks all stores for the keys that are still pending. Keys for which no store answers, such as those of a
+//! region in an election, are then read region by region. Each round runs as a background task, so that the next page
+//! is fetched while the current one is consumed.
+
+use std::time::Duration;
+
+use futures::{
+    FutureExt, StreamExt,
+    channel::oneshot,
+    future::{BoxFuture, try_join_all},
+    stream::FuturesUnordered,
+};
+use proto::{
+    KeyRange, StoreId, Timestamp,
+    wire::{FeedRequest, FeedResponse, KvRequest, LockRecord, RequestHeader, kv_request::Body, kv_response},
+};
+use raftstore::Instant;
+
+use super::{
+    Client,
+    active_timestamps::TimestampGuard,
+    backoff::{Backoff, patience},
+    read::{unexpected, wrong_answer},
+    resolver::{SWEEP, TxnOutcome},
+    route::Deadline,
+};
+use crate::{
+    Error,
+    error::KeyErrorClass,
+    feed::{
+        Change, FeedOptions, FeedQuery,
+        progress::{LeadershipCheck, Round},
+    },
+};
+
+/// How long a step uses a cached list of stores. The regions of a store that it misses are read one by one.
+const STORES_RECENT: Duration = Duration::from_secs(2);
+/// How long a step reads region by region before it asks all stores again. After a failover, most regions have their
+/// new leaders once the first has.
+const BROADCAST_AGAIN_AFTER: Duration = Duration::from_millis(250);
+/// Maximum number of blocking transactions that one round asks about.
+const MAX_TRANSACTIONS: usize = 32;
+/// Maximum number of regions in which one round resolves the locks of a transaction.
+const MAX_RESOLVED_REGIONS: usize = 4;
+
+/// One running step of the change feed. Until it is dropped, it holds back garbage collection at its `since`.
+pub struct ChangeScan {
+    client: Client,
+    /// The step between two rounds; `None` during a round.
+    step: Option<Box<Step>>,
+    /// The running round, which hands the step back.
+    round: Option<oneshot::Receiver<(Box<Step>, Result<(), Error>)>>,
+    _in_use: Option<TimestampGuard>,
+}
+
+struct Step {
+    client: Client,
+    /// The keys that are still pending, and the transactions that are out of the way.
+    query: FeedQuery,
+    /// The changes that were read, and are not returned yet.
+    changes: Vec<Change>,
+    /// Whether the last round has completed some keys.
+    has_advanced: bool,
+    /// When all stores were last asked, if they had no more to give.
+    exhausted_at: Option<Instant>,
+    backoff: Backoff,
+}
+
+impl Client {
+    /// Begins a step of the change feed: the writes in `options.ranges` that were committed after `options.since`, up
+    /// to `options.until`. Once all pages are read, no further commit can land in that interval.
+    ///
+    /// A step costs about as much as its changes, if `since` is recent. Otherwise it scans the tables that have changed
+    /// since then, so a backlog is best read in one step.
+    pub fn changes(&self, options: FeedOptions) -> ChangeScan {
+        let FeedOptions { ranges, since, until, old_values } = options;
+        let ranges = ranges.into_iter().filter(|_| since < until).collect();
+        let step = Step {
+            client: self.clone(),
+            query: FeedQuery { ranges, since, until, old_values, passed: Vec::new() },
+            changes: Vec::new(),
+            has_advanced: false,
+            exhausted_at: None,
+            backoff: Backoff::LOCK,
+        };
+        let in_use = (since != Timestamp::ZERO).then(|| self.inner.in_use.begin(since));
+        ChangeScan { client: self.clone(), step: Some(Box::new(step)), round: None, _in_use: in_use }
+    }
+
+    /// Sends a request for all regions that `store` leads. The result is `None` if the store does not answer.
+    fn ask_store(&self, store: StoreId, request: FeedRequest) -> BoxFuture<'static, Option<(StoreId, FeedResponse)>> {
+        let header = RequestHeader { deadline_ms: patience(0).as_millis() as u64, ..RequestHeader::default() };
+        let (rpc, body) = (self.inner.rpc.clone(), Some(Body::Feed(request)));
+        Box::pin(async move {
+            match rpc.call(store, KvRequest { header: Some(header), body }).await.ok()?.response.body? {
+                kv_response::Body::Feed(response) => Some((store, response)),
+                _ => None,
+            }
+        })
+    }
+
+    /// Asks for the outcome of the transaction that owns `locks`, and pushes it above `until` or resolves the locks.
+    async fn settle_locks(
+        &self,
+        locks: &[LockRecord],
+        until: Timestamp,
+        deadline: Deadline,
+    ) -> Result<TxnOutcome, Error> {
+        let outcome = self.outcome_of(&locks[0], Some(until), deadline).await?;
+        let commit_ts = match outcome {
+            TxnOutcome::Committed(commit_ts) => commit_ts,
+            TxnOutcome::RolledBack => Timestamp::ZERO,
+            TxnOutcome::Alive(_) | TxnOutcome::Above | TxnOutcome::Absent => return Ok(outcome),
+        };
+        let mut resolving = Vec::new();
+        for lock in locks.iter().take(MAX_RESOLVED_REGIONS) {
+            resolving.push(self.resolve(lock, commit_ts, SWEEP, deadline).boxed());
+        }
+        try_join_all(resolving).await.map(|_| outcome)
+    }
+}
+
+impl ChangeScan {
+    /// Returns the next changes, or `None` at the end of the step. Changes come in any order, and each exactly once. A
+    /// page is not empty, and has about a megabyte from each store at most.
+    ///
+    /// Fails with [`Error::SnapshotTooOld`] if `since` is below the GC safe point, with [`Error::BadTimestamp`] if
+    /// `until` is in the future, and with [`Error::Unavailable`] if the step has made no progress for the client's
+    /// operation timeout. No change is lost if the call fails or is cancelled, so it may be repeated.
+    pub async fn next_page(&mut self) -> Result<Option<Vec<Change>>, Error> {
+        let mut deadline = self.client.deadline();
+        loop {
+            if let Some(round) = &mut self.round {
+                let (step, outcome) = round.await.map_err(|_| Error::Unavailable("this node is stopping".into()))?;
+                if step.has_advanced {
+                    deadline = self.client.deadline();
+                }
+                (self.step, self.round) = (Some(step), None);
+                outcome?;
+            }
+            let changes = self.step.as_mut().map(|step| std::mem::take(&mut step.changes)).unwrap_or_default();
+            if let Some(step) = self.step.take_if(|step| !step.query.ranges.is_empty()) {
+                self.start_round(step, deadline);
+            }
+            if !changes.is_empty() || self.round.is_none() {
+                return Ok((!changes.is_empty()).then_some(changes));
+            }
+        }
+    }
+
+    fn start_round(&mut self, mut step: Box<Step>, deadline: Deadline) {
+        let (sender, receiver) = oneshot::channel();
+        self.round = Some(receiver);
+        let task = async move {
+            let outcome = step.run_round(deadline).await;
+            // The send fails if the scan was dropped.
+            let _ = sender.send((step, outcome));
+        };
+        self.client.inner.spawn.spawn_bulk(task.boxed());
+    }
+}
+
+impl Step {
+    async fn run_round(&mut self, deadline: Deadline) -> Result<(), Error> {
+        self.has_advanced = false;
+        self.check_until().await?;
+        let (now, mut round) = (self.client.inner.clock.now(), Round::default());
+        let broadcasts = self.exhausted_at.is_none_or(|at| now.since(at) >= BROADCAST_AGAIN_AFTER);
+        let outcome = match broadcasts {
+            true => self.ask_stores(&mut round).await,
+            false => self.ask_region(&mut round, deadline).await,
+        };
+        self.changes.append(&mut round.changes);
+        outcome?;
+        if broadcasts {
+            let has_more = round.has_more && (round.has_advanced || !round.locks.is_empty());
+            self.exhausted_at = (!has_more).then(|| self.client.inner.clock.now());
+        }
+        let is_cleared = self.clear_locks(&round, deadline).await?;
+        self.has_advanced = round.has_advanced;
+        if round.has_advanced {
+            self.backoff = Backoff::LOCK;
+        } else if !is_cleared && (!broadcasts || !round.locks.is_empty()) {
+            let owner = round.locks.keys().next().copied().unwrap_or_default();
+            let why = format!("the change feed waits for the locks of transaction {owner}");
+            self.client.pause(&mut self.backoff, Duration::ZERO, deadline, &why).await?;
+        }
+        Ok(())
+    }
+
+    /// Refuses an `until` that PD has not reached, because later commits could then take lower timestamps.
+    async fn check_until(&self) -> Result<(), Error> {
+        let (until, recent) = (self.query.until, self.client.inner.recent.lock().0);
+        let now = if until <= recent { recent } else { self.client.timestamp().await? };
+        match until <= now {
+            true => Ok(()),
+            false => Err(Error::BadTimestamp(format!("{until} is in the future: PD is at {now}"))),
+        }
+    }
+
+    /// Asks all stores, and waits until each pending key has a leader's answer, or all stores have answered.
+    async fn ask_stores(&mut self, round: &mut Round) -> Result<(), Error> {
+        let mut stores = self.client.recent_stores(STORES_RECENT).await?;
+        // This node's own store reads within the call, so the other requests must be sent first.
+        let local = self.client.local_store();
+        stores.sort_by_key(|store| Some(*store) == local);
+        let (request, mut calls) = (FeedRequest::from(&self.query), FuturesUnordered::new());
+        calls.extend(stores.into_iter().map(|store| self.client.ask_store(store, request.clone())));
+        let (mut unanswered, mut leaders) = (self.query.ranges.clone(), LeadershipCheck::default());
+        while !unanswered.is_empty()
+            && let Some(answer) = calls.next().await
+        {
+            let Some((store, response)) = answer else { continue };
+            for page in leaders.confirm(store, checked(response)?) {
+                unanswered.remove(&KeyRange::from(page.range.clone().unwrap_or_default()));
+                round.accept(page, &mut self.query.ranges);
+            }
+        }
+        // The remaining stores get their requests all the same, which keeps their indexes ready for a failover.
+        if !calls.is_empty() {
+            self.client.inner.spawn.spawn_bulk(Box::pin(async move { while calls.next().await.is_some() {} }));
+        }
+        Ok(())
+    }
+
+    /// Asks the leader of the first pending key.
+    async fn ask_region(&mut self, round: &mut Round, deadline: Deadline) -> Result<(), Error> {
+        let Some(first) = self.query.ranges.iter().next() else { return Ok(()) };
+        let request = FeedRequest::from(&self.query);
+        let (_, reply) = self.client.call(&first.start, deadline, || Body::Feed(request.clone())).await?;
+        let Some(kv_response::Body::Feed(response)) = reply.response.body else {
+            return Err(wrong_answer("change feed"));
+        };
+        checked(response)?.pages.into_iter().for_each(|page| round.accept(page, &mut self.query.ranges));
+        Ok(())
+    }
+
+    /// Gets the round's blocking locks out of the way, unless their transactions are still committing. Returns whether
+    /// that has succeeded for any of them.
+    async fn clear_locks(&mut self, round: &Round, deadline: Deadline) -> Result<bool, Error> {
+        let (until, mut settling, mut is_cleared) = (self.query.until, Vec::new(), false);
+        for locks in round.locks.values().take(MAX_TRANSACTIONS) {
+            settling.push(self.client.settle_locks(locks, until, deadline).boxed());
+        }
+        let outcomes = try_join_all(settling).await?;
+        for (owner, outcome) in round.locks.keys().zip(outcomes) {
+            match outcome {
+                TxnOutcome::Alive(_) | TxnOutcome::Absent => continue,
+                TxnOutcome::Committed(commit_ts) if commit_ts <= until => {}
+                TxnOutcome::Committed(_) | TxnOutcome::RolledBack | TxnOutcome::Above => self.query.passed.push(*owner),
+            }
+            is_cleared = true;
+        }
+        Ok(is_cleared)
+    }
+}
+
+fn checked(mut response: FeedResponse) -> Result<FeedResponse, Error> {
+    response.error.take().map_or(Ok(response), |error| Err(unexpected(KeyErrorClass::from(error))))
+}

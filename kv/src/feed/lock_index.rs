@@ -1,0 +1,259 @@
+//! Where a store's engine has locks that may become changes. Searching the engine at each step would be too slow: it
+//! steps over the tombstones of all recent locks, and over every lock of an open large transaction.
+//!
+//! ```text
+//!   listed      key → transaction          exact: an entry goes when its lock is deleted
+//!   extents     transaction → key ranges   for spilled locks; a range goes when a scan has found it free
+//!               unknown     → key ranges   everything at first, and the range of a received Raft snapshot
+//! ```
+//!
+//! A step ignores the extent of a transaction that it has pushed above its `until`. Otherwise it scans the extent up to
+//! the first lock, and the index forgets the part before that lock.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use proto::{Cf, KeyRange, Timestamp, keyspace, wire::LockRecord};
+use raftstore::engine::{Snapshot, WriteOp};
+
+use super::{FeedQuery, range_set::RangeSet};
+use crate::mvcc::{
+    MvccError, Reader,
+    lock::{self, PendingChange},
+};
+
+/// The owner of the ranges in which any transaction may have locks.
+const UNKNOWN: Timestamp = Timestamp::ZERO;
+/// Maximum number of extents, since each step looks at all of them. Beyond it, the oldest becomes unknown.
+const MAX_EXTENTS: usize = 64;
+/// An extent that grows beyond this many ranges is replaced by one range that covers them.
+const MAX_RANGES: usize = 4096;
+
+/// The key ranges in which one transaction may have locks.
+#[derive(Clone, Default)]
+struct Extent {
+    ranges: Arc<RangeSet>,
+    /// Changes whenever a range is added. A scan proves nothing about a later revision.
+    revision: u64,
+}
+
+/// Consecutive locks of one transaction in one table index.
+struct LockRun {
+    owner: Timestamp,
+    first: Bytes,
+    last: Vec<u8>,
+}
+
+/// Adds a lock to the last of `runs`, or begins a new run with it.
+fn add_to_runs(runs: &mut Vec<LockRun>, owner: Timestamp, key: &[u8]) {
+    let is_same_index = |other: &[u8]| other.get(..keyspace::PREFIX_LEN) == key.get(..keyspace::PREFIX_LEN);
+    match runs.last_mut() {
+        Some(run) if run.owner == owner && &run.last[..] <= key && is_same_index(&run.last) => {
+            key.clone_into(&mut run.last);
+        }
+        _ => runs.push(LockRun { owner, first: Bytes::copy_from_slice(key), last: key.to_vec() }),
+    }
+}
+
+/// The locks of a store's engine, as far as they can block a step of the feed.
+pub(crate) struct LockIndex {
+    listed: BTreeMap<Bytes, PendingChange>,
+    max_listed: usize,
+    extents: BTreeMap<Timestamp, Extent>,
+    last_revision: u64,
+}
+
+impl LockIndex {
+    /// Creates an index that knows nothing yet. Its revisions are above `last_revision`.
+    pub(super) fn new(max_listed: usize, last_revision: u64) -> Self {
+        let mut index = LockIndex { listed: BTreeMap::new(), max_listed, extents: BTreeMap::new(), last_revision };
+        index.reset(&KeyRange::default());
+        index
+    }
+
+    pub(super) fn last_revision(&self) -> u64 {
+        self.last_revision
+    }
+
+    /// Records that any transaction may have locks in `range`.
+    pub(super) fn reset(&mut self, range: &KeyRange) {
+        self.widen(UNKNOWN, range.clone());
+    }
+
+    /// Follows a batch that the engine has written.
+    pub(super) fn written(&mut self, ops: &[WriteOp]) {
+        let mut runs = Vec::new();
+        for op in ops {
+            match op {
+                WriteOp::Put(Cf::Lock, key, record) => match lock::pending_change(record) {
+                    Some(lock) if lock.is_spilled || self.listed.len() >= self.max_listed => {
+                        add_to_runs(&mut runs, lock.start_ts, key);
+                    }
+                    Some(lock) => _ = self.listed.insert(Bytes::copy_from_slice(key), lock),
+                    None => {}
+                },
+                WriteOp::Delete(Cf::Lock, key) => _ = self.listed.remove(key),
+                WriteOp::DeleteRange(Cf::Lock, start, end) => {
+                    let range = KeyRange::new(start.clone(), end.clone());
+                    self.listed.retain(|key, _| !range.contains(key));
+                }
+                WriteOp::Put(..) | WriteOp::Delete(..) | WriteOp::DeleteRange(..) => {}
+            }
+        }
+        runs.into_iter().for_each(|run| self.add_run(run));
+    }
+
+    /// Returns whether a listed lock in `ranges` blocks `query`.
+    pub(crate) fn blocks(&self, query: &FeedQuery, ranges: &RangeSet) -> bool {
+        self.blocking_keys(query).any(|key| ranges.contains(key))
+    }
+
+    /// Returns where locks can block `query`.
+    pub(crate) fn hints(&self, query: &FeedQuery) -> LockHints {
+        let extents = self.extents.iter().filter(|(owner, _)| **owner == UNKNOWN || query.waits_for(**owner, **owner));
+        LockHints {
+            keys: self.blocking_keys(query).cloned().collect(),
+            extents: extents.map(|(owner, extent)| (*owner, extent.clone())).collect(),
+        }
+    }
+
+    /// Narrows the extents by the scans of one request.
+    pub(crate) fn learn(&mut self, mut scans: Vec<ExtentScan>) {
+        scans.retain(|scan| self.extents.get(&scan.owner).is_some_and(|extent| extent.revision == scan.revision));
+        for scan in &scans {
+            if let Some(extent) = self.extents.get_mut(&scan.owner) {
+                Arc::make_mut(&mut extent.ranges).remove(&scan.range);
+            }
+        }
+        self.extents.retain(|_, extent| !extent.ranges.is_empty());
+        scans.into_iter().flat_map(|scan| scan.found).for_each(|run| self.add_run(run));
+    }
+
+    fn blocking_keys(&self, query: &FeedQuery) -> impl Iterator<Item = &Bytes> {
+        let listed = self.listed.iter();
+        listed.filter(move |(_, lock)| query.waits_for(lock.start_ts, lock.earliest_commit_ts)).map(|(key, _)| key)
+    }
+
+    fn add_run(&mut self, LockRun { owner, first, mut last }: LockRun) {
+        let index = keyspace::split_prefix(&first).map(|(space, table, id, _)| keyspace::index_range(space, table, id));
+        last.push(0);
+        self.widen(owner, KeyRange::new(first, last)).fill_gaps(&index.unwrap_or_default());
+        if self.extents.len() > MAX_EXTENTS
+            && let Some(oldest) = self.extents.keys().copied().find(|owner| *owner != UNKNOWN)
+            && let Some(extent) = self.extents.remove(&oldest)
+        {
+            extent.ranges.iter().for_each(|range| self.reset(&range));
+        }
+    }
+
+    /// Adds `range` to the extent of `owner`, and returns the extent's ranges.
+    fn widen(&mut self, owner: Timestamp, range: KeyRange) -> &mut RangeSet {
+        self.last_revision += 1;
+        let extent = self.extents.entry(owner).or_default();
+        extent.revision = self.last_revision;
+        let ranges = Arc::make_mut(&mut extent.ranges);
+        ranges.insert(range);
+        if ranges.len() > MAX_RANGES {
+            ranges.fill_gaps(&KeyRange::default());
+        }
+        ranges
+    }
+}
+
+/// Where locks can block one request.
+#[derive(Default)]
+pub(crate) struct LockHints {
+    /// Sorted.
+    keys: Vec<Bytes>,
+    extents: Vec<(Timestamp, Extent)>,
+}
+
+/// The result of scanning a part of an extent: the transaction has no locks in `range` except those in `found`.
+pub(crate) struct ExtentScan {
+    owner: Timestamp,
+    revision: u64,
+    range: KeyRange,
+    found: Vec<LockRun>,
+}
+
+/// The key at which a page must end.
+pub(super) struct Obstacle {
+    pub(super) key: Bytes,
+    /// The blocking lock; `None` if the search for locks has reached its limit.
+    pub(super) lock: Option<LockRecord>,
+}
+
+/// Searches one engine snapshot for the locks that block a request.
+pub(super) struct LockSearch<'a> {
+    pub(super) snapshot: &'a dyn Snapshot,
+    pub(super) query: &'a FeedQuery,
+    pub(super) hints: &'a LockHints,
+    /// Maximum number of records that one scan examines.
+    pub(super) max_records: usize,
+    /// The number of records that scans have examined.
+    pub(super) records: usize,
+    pub(super) scans: Vec<ExtentScan>,
+}
+
+impl LockSearch<'_> {
+    /// Returns the first key of `part` that is not known to be free of blocking locks.
+    pub(super) fn first_obstacle(&mut self, part: &KeyRange) -> Result<Option<Obstacle>, MvccError> {
+        let (hints, mut first) = (self.hints, None);
+        let listed = &hints.keys[hints.keys.partition_point(|key| *key < part.start)..];
+        for key in listed.iter().take_while(|key| part.contains(key)) {
+            first = self.blocking_lock(key)?;
+            if first.is_some() {
+                break;
+            }
+        }
+        for (owner, extent) in &hints.extents {
+            for mut range in extent.ranges.within(part) {
+                match &first {
+                    Some(first) if first.key <= range.start => break,
+                    Some(first) if range.contains(&first.key) => range.end = first.key.clone(),
+                    _ => {}
+                }
+                let scan = ExtentScan { owner: *owner, revision: extent.revision, range, found: Vec::new() };
+                first = self.scan(scan)?.or(first);
+            }
+        }
+        Ok(first)
+    }
+
+    fn blocking_lock(&self, key: &[u8]) -> Result<Option<Obstacle>, MvccError> {
+        let lock = Reader::new(self.snapshot).lock(key)?;
+        let lock = lock.filter(|lock| lock.blocks_read_at(self.query.until));
+        let lock = lock.filter(|lock| !self.query.passed.contains(&lock.start_ts.0)).map(|lock| lock.to_wire(key));
+        Ok(lock.map(|lock| Obstacle { key: lock.key.clone(), lock: Some(lock) }))
+    }
+
+    /// Scans the locks of `scan.range` up to the first obstacle, and records what it has seen.
+    fn scan(&mut self, mut scan: ExtentScan) -> Result<Option<Obstacle>, MvccError> {
+        let (snapshot, limit) = (self.snapshot, self.records + self.max_records);
+        let mut cursor = snapshot.cursor(Cf::Lock, &scan.range.start, &scan.range.end);
+        let (mut stands, mut obstacle) = (cursor.seek_to_first()?, None);
+        while stands {
+            let (key, record) = (cursor.key(), cursor.value());
+            // The key of a rollback record lies among the versions of its user key, so a page cannot end there.
+            if self.records >= limit && !lock::is_rollback(record) {
+                obstacle = Some(Obstacle { key: Bytes::copy_from_slice(key), lock: None });
+                break;
+            }
+            if let Some(lock) = lock::pending_change(record) {
+                if self.query.waits_for(lock.start_ts, lock.earliest_commit_ts) {
+                    obstacle = self.blocking_lock(key)?;
+                    break;
+                }
+                if scan.owner == UNKNOWN || scan.owner == lock.start_ts {
+                    add_to_runs(&mut scan.found, lock.start_ts, key);
+                }
+            }
+            (stands, self.records) = (cursor.next()?, self.records + 1);
+        }
+        if let Some(obstacle) = &obstacle {
+            scan.range.end = obstacle.key.clone();
+        }
+        self.scans.push(scan);
+        Ok(obstacle)
+    }
+}

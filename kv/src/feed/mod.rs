@@ -1,0 +1,152 @@
+//! The change feed: what transactions have committed in some key ranges between two timestamps. Pure logic, without
+//! I/O; `service/feed.rs` and `client/feed.rs` drive it.
+//!
+//! A reader pulls the feed in *steps*, each from `since` to `until` ([`crate::Client::changes`]). A step is a snapshot
+//! read at `until`: it raises `max_ts`, waits for writes in flight, and resolves locks or pushes large transactions
+//! above `until`. When the step ends, `until` is its *resolved timestamp*: nothing can commit at or below it any more.
+//! No store keeps state for a reader, so splits, merges, moves and elections need no handover.
+//!
+//! ```text
+//!   client   ranges still to read ──► every store ──► a page for each region that it leads ──► ranges still to read
+//!                      └─ what no store has claimed ──► that region's leader, by ordinary routing
+//!   store    lock hints ─► engine snapshot ─► version hints ─► read the hinted keys from the snapshot
+//! ```
+//!
+//! So that a step costs no more than its changes, each store indexes the writes of its engine, as a leader and as a
+//! follower. The index only says where to look. It may name too many keys, but never too few:
+//!
+//! - `version_log` has the keys of the latest versions. For older ones, `zone_map` knows which ranges can have any,
+//!   and those ranges are scanned (the *catch-up scan*).
+//! - `lock_index` knows where locks are. It lists the keys of small transactions, and key ranges for large ones.
+//!
+//! The order of the store's three actions matters. A lock that is missing from the hints was resolved before the
+//! snapshot was taken, so its version is in the snapshot. And a version is logged before it becomes visible, so every
+//! version in the snapshot is in the hints taken afterwards.
+//!
+//! A hibernating leader has no lease. Its page counts once a majority of the voters is known to be in its term
+//! (`progress`), so the region is not woken.
+//!
+//! Bulk loads are not changes, because they may write below a resolved timestamp. A reader takes a snapshot of a loaded
+//! range at the commit that makes the range visible, and follows the range from there.
+
+pub(crate) mod index;
+pub(crate) mod lock_index;
+pub(crate) mod page;
+pub(crate) mod progress;
+pub(crate) mod range_set;
+mod version_log;
+mod zone_map;
+
+use bytes::Bytes;
+use proto::{
+    KeyRange, Timestamp,
+    wire::{FeedChange, FeedRequest, RowEnd},
+};
+
+pub use crate::client::ChangeScan;
+use range_set::RangeSet;
+
+/// One committed write of a key.
+///
+/// `(commit_ts, start_ts)` identifies its transaction. That order puts a transaction after those that had ended before
+/// it began, and after those whose writes it has read, locked or overwritten.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Change {
+    /// The key that was written.
+    pub key: Bytes,
+    /// The transaction's commit timestamp, which independent transactions may share.
+    pub commit_ts: Timestamp,
+    /// The transaction's start timestamp, which is unique.
+    pub start_ts: Timestamp,
+    /// The new value; `None` for a delete, even of a key that had no value.
+    pub value: Option<Bytes>,
+    /// The value before this write, if the key had one and [`FeedOptions::old_values`] is set.
+    pub old_value: Option<Bytes>,
+    /// How the write has ended the key's previous row; see [`crate::mvcc::Version::row_end`].
+    pub row_end: Option<Box<RowEnd>>,
+    /// The transaction's write history of the key, as in [`crate::mvcc::Version`]; empty if it has none.
+    pub history: Bytes,
+}
+
+impl From<FeedChange> for Change {
+    fn from(change: FeedChange) -> Self {
+        let FeedChange { key, commit_ts, start_ts, value, old_value, row_end, history } = change;
+        let (commit_ts, start_ts) = (Timestamp(commit_ts), Timestamp(start_ts));
+        Change { key, commit_ts, start_ts, value, old_value, row_end: row_end.map(Box::new), history }
+    }
+}
+
+/// The key ranges and the time interval of one step of the change feed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FeedOptions {
+    /// The key ranges to read, in any order. They must lie outside PD's key space.
+    pub ranges: Vec<KeyRange>,
+    /// Only commits above this timestamp are returned. It must not be below the GC safe point.
+    pub since: Timestamp,
+    /// Only commits at or below this timestamp are returned. It must not be above PD's time.
+    pub until: Timestamp,
+    /// Whether to fill [`Change::old_value`].
+    pub old_values: bool,
+}
+
+/// The bounds of a store's index of recent writes, and of its responses to the change feed.
+#[derive(Clone, Copy, Debug)]
+pub struct FeedLimits {
+    /// Memory for the keys of recent versions, in bytes. A sixteenth of it is used while no feed is read.
+    pub memory_bytes: usize,
+    /// Maximum number of locks that are listed by key. Further ones are tracked by key range.
+    pub listed_locks: usize,
+    /// A response ends once its changes reach this many bytes.
+    pub page_bytes: usize,
+    /// A response ends once this many records were examined, which bounds the time that it takes.
+    pub page_records: usize,
+}
+
+impl Default for FeedLimits {
+    fn default() -> Self {
+        FeedLimits { memory_bytes: 32 << 20, listed_locks: 64 << 10, page_bytes: 1 << 20, page_records: 200_000 }
+    }
+}
+
+/// A decoded `FeedRequest`: the part of a step that is still to be read.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FeedQuery {
+    /// Ranges of engine keys. A page may end between two versions of a key, so a range may start there.
+    pub(crate) ranges: RangeSet,
+    pub(crate) since: Timestamp,
+    pub(crate) until: Timestamp,
+    pub(crate) old_values: bool,
+    /// The start timestamps of transactions that cannot commit at or below `until`. Their locks are ignored.
+    pub(crate) passed: Vec<u64>,
+}
+
+impl FeedQuery {
+    /// Returns whether a commit at `commit_ts` lies in the step's interval.
+    fn includes(&self, commit_ts: Timestamp) -> bool {
+        self.since < commit_ts && commit_ts <= self.until
+    }
+
+    /// Returns whether the transaction `owner`, which cannot commit below `earliest`, may still commit in the interval.
+    fn waits_for(&self, owner: Timestamp, earliest: Timestamp) -> bool {
+        earliest <= self.until && !self.passed.contains(&owner.0)
+    }
+}
+
+impl From<FeedRequest> for FeedQuery {
+    fn from(FeedRequest { ranges, since, until, old_values, passed }: FeedRequest) -> Self {
+        let ranges = ranges.into_iter().map(KeyRange::from).collect();
+        FeedQuery { ranges, since: Timestamp(since), until: Timestamp(until), old_values, passed }
+    }
+}
+
+impl From<&FeedQuery> for FeedRequest {
+    fn from(query: &FeedQuery) -> Self {
+        FeedRequest {
+            ranges: query.ranges.iter().map(|range| (&range).into()).collect(),
+            since: query.since.0,
+            until: query.until.0,
+            old_values: query.old_values,
+            passed: query.passed.clone(),
+        }
+    }
+}

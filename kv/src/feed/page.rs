@@ -1,0 +1,234 @@
+//! Reads one response of the change feed. It only reads an engine snapshot.
+
+use bytes::{Bytes, BytesMut};
+use proto::{
+    Cf, KeyRange, Timestamp,
+    wire::{FeedChange, RegionFeedPage},
+};
+use raftstore::engine::{Cursor, Snapshot};
+
+use super::{
+    FeedLimits, FeedQuery,
+    lock_index::{ExtentScan, LockHints, LockSearch, Obstacle},
+    range_set::RangeSet,
+    version_log::{ListedVersions, VersionHints},
+};
+use crate::{
+    codec,
+    mvcc::{MvccError, Version, WriteKind, scan::STEPS_BEFORE_SEEK},
+};
+
+/// The number of records that the cursor steps over on its way to a listed version, before it seeks. Listed versions
+/// are mostly either adjacent or far apart.
+const STEPS_TO_LISTED: usize = 2;
+/// The size of the buffers that keys and values are sliced from, so that many changes share one allocation.
+const ARENA_BYTES: usize = 16 << 10;
+
+/// Reads the changes of one request, region by region in key order, until the response is full.
+pub(crate) struct PageReader<'a> {
+    snapshot: &'a dyn Snapshot,
+    query: &'a FeedQuery,
+    limits: FeedLimits,
+    locks: LockSearch<'a>,
+    listed: ListedVersions<'a>,
+    unlisted: &'a RangeSet,
+    /// The number of versions examined so far.
+    records: usize,
+    /// The size of the changes read so far, in bytes.
+    bytes: usize,
+    arena: BytesMut,
+}
+
+impl<'a> PageReader<'a> {
+    /// Creates a reader. `locks` must have been taken before `snapshot`, and `versions` after it.
+    pub(crate) fn new(
+        (locks, snapshot, versions): (&'a LockHints, &'a dyn Snapshot, &'a VersionHints),
+        query: &'a FeedQuery,
+        limits: FeedLimits,
+    ) -> Self {
+        let max_records = limits.page_records;
+        PageReader {
+            snapshot,
+            query,
+            limits,
+            locks: LockSearch { snapshot, query, hints: locks, max_records, records: 0, scans: Vec::new() },
+            listed: versions.listed(query),
+            unlisted: &versions.unlisted,
+            records: 0,
+            bytes: 0,
+            arena: BytesMut::new(),
+        }
+    }
+
+    /// Returns the changes of the region with the key range `range`, up to the first blocking lock or the limits. The
+    /// range must lie above those of earlier calls.
+    pub(crate) fn read_region(&mut self, range: &KeyRange) -> Result<RegionFeedPage, MvccError> {
+        let (query, mut page) = (self.query, RegionFeedPage { range: Some(range.into()), ..Default::default() });
+        for part in query.ranges.within(range) {
+            if let Some(Obstacle { key, lock }) = self.read_part(part, &mut page.changes)? {
+                (page.more, page.resume_key, page.lock) = (true, key, lock);
+                break;
+            }
+        }
+        Ok(page)
+    }
+
+    /// Returns what the searches for locks have found out.
+    pub(crate) fn finish(self) -> Vec<ExtentScan> {
+        self.locks.scans
+    }
+
+    fn is_full(&self) -> bool {
+        self.bytes >= self.limits.page_bytes || self.records >= self.limits.page_records
+    }
+
+    fn read_part(&mut self, mut part: KeyRange, changes: &mut Vec<FeedChange>) -> Result<Option<Obstacle>, MvccError> {
+        if self.is_full() || self.locks.records >= self.limits.page_records {
+            return Ok(Some(Obstacle { key: part.start, lock: None }));
+        }
+        let obstacle = self.locks.first_obstacle(&part)?;
+        match &obstacle {
+            Some(first) if first.key <= part.start => return Ok(obstacle),
+            Some(first) => part.end = first.key.clone(),
+            None => {}
+        }
+        let resume_key = self.read_versions(&part, changes)?;
+        Ok(resume_key.map(|key| Obstacle { key, lock: None }).or(obstacle))
+    }
+
+    /// Reads the changes in `part`, which has no blocking lock. Returns the engine key to resume at, if the response
+    /// has become full.
+    fn read_versions(&mut self, part: &KeyRange, changes: &mut Vec<FeedChange>) -> Result<Option<Bytes>, MvccError> {
+        let mut unlisted = self.unlisted.within(part).peekable();
+        let (mut versions, mut from) = (None, part.start.clone());
+        loop {
+            let listed = self.listed.first_from(&from).filter(|key| part.contains(key));
+            // The next stretch of engine keys to read is a range of the catch-up scan, or the rest of a listed key.
+            let (start, end) = match (unlisted.next_if(|range| listed.is_none_or(|key| range.start <= *key)), listed) {
+                (Some(range), _) => (range.start.max(from), range.end),
+                (None, Some(key)) => {
+                    let user = &key[..key.len().saturating_sub(codec::TS_LEN)];
+                    (Bytes::copy_from_slice(key), codec::behind_versions(user).into())
+                }
+                (None, None) => return Ok(None),
+            };
+            let versions = match &mut versions {
+                Some(versions) => versions,
+                none => none.insert(DataCursor::open(self.snapshot, part, &start)?),
+            };
+            versions.advance(&start, STEPS_TO_LISTED)?;
+            while let Some(engine_key) = versions.key().filter(|key| end.is_empty() || *key < &end[..]) {
+                if self.is_full() {
+                    return Ok(Some(Bytes::copy_from_slice(engine_key)));
+                }
+                changes.extend(self.read_version(versions)?);
+            }
+            from = match versions.key() {
+                Some(key) => Bytes::copy_from_slice(key),
+                None => return Ok(None),
+            };
+        }
+    }
+
+    /// Returns the change that the version under the cursor makes, if any, and moves past that version.
+    fn read_version(&mut self, versions: &mut DataCursor<'_>) -> Result<Option<FeedChange>, MvccError> {
+        self.records += 1;
+        let (engine_key, query) = (versions.cursor.key(), self.query);
+        let Some((key, commit_ts)) = codec::split_versioned(engine_key) else {
+            return Err(MvccError::corrupt(engine_key, "too short for a versioned key"));
+        };
+        if !query.includes(commit_ts) {
+            let mut target = std::mem::take(&mut versions.target);
+            if commit_ts > query.until {
+                codec::versioned_into(&mut target, key, query.until);
+            } else {
+                codec::versioned_into(&mut target, key, Timestamp::ZERO);
+                target.push(0);
+            }
+            versions.advance(&target, STEPS_BEFORE_SEEK)?;
+            versions.target = target;
+            return Ok(None);
+        }
+        let version = Version::decode(key, versions.cursor.value())?;
+        // Only a bulk load commits at its start timestamp.
+        if version.kind == WriteKind::Lock || version.start_ts == commit_ts {
+            return versions.step().map(|()| None);
+        }
+        self.bytes += size_of::<FeedChange>();
+        let mut change = FeedChange {
+            key: self.copy(key),
+            commit_ts: commit_ts.0,
+            start_ts: version.start_ts.0,
+            value: (version.kind == WriteKind::Put).then(|| self.copy(version.value)),
+            old_value: None,
+            row_end: version.row_end().map(|end| *end),
+            history: self.copy(version.history),
+        };
+        self.bytes += change.row_end.as_ref().map_or(0, |end| end.new_key.len());
+        versions.step()?;
+        while query.old_values && versions.is_on(&change.key) {
+            let older = Version::decode(&change.key, versions.cursor.value())?;
+            if older.kind != WriteKind::Lock {
+                change.old_value = (older.kind == WriteKind::Put).then(|| self.copy(older.value));
+                break;
+            }
+            versions.step()?;
+        }
+        Ok(Some(change))
+    }
+
+    fn copy(&mut self, bytes: &[u8]) -> Bytes {
+        if bytes.is_empty() {
+            return Bytes::new();
+        }
+        if self.arena.capacity() < bytes.len() {
+            self.arena = BytesMut::with_capacity(ARENA_BYTES.max(bytes.len()));
+        }
+        self.bytes += bytes.len();
+        self.arena.extend_from_slice(bytes);
+        self.arena.split().freeze()
+    }
+}
+
+/// A cursor over the versions of one range, which only moves forwards.
+struct DataCursor<'a> {
+    cursor: Box<dyn Cursor + 'a>,
+    /// Whether the cursor is on a record.
+    is_valid: bool,
+    /// A buffer for the targets of seeks.
+    target: Vec<u8>,
+}
+
+impl<'a> DataCursor<'a> {
+    fn open(snapshot: &'a dyn Snapshot, range: &KeyRange, start: &[u8]) -> Result<Self, MvccError> {
+        let mut cursor = snapshot.cursor(Cf::Data, &range.start, &range.end);
+        let is_valid = cursor.seek(start)?;
+        Ok(DataCursor { cursor, is_valid, target: Vec::new() })
+    }
+
+    /// Returns the engine key under the cursor; `None` at the end of the range.
+    fn key(&self) -> Option<&[u8]> {
+        self.is_valid.then(|| self.cursor.key())
+    }
+
+    /// Returns whether the cursor is on a version of the user key `key`.
+    fn is_on(&self, key: &[u8]) -> bool {
+        self.key().and_then(codec::split_versioned).is_some_and(|(user, _)| user == key)
+    }
+
+    fn step(&mut self) -> Result<(), MvccError> {
+        self.is_valid = self.cursor.next()?;
+        Ok(())
+    }
+
+    /// Moves to the first record from `target` on, unless the cursor is already past it. Tries `steps` steps before a
+    /// seek.
+    fn advance(&mut self, target: &[u8], steps: usize) -> Result<(), MvccError> {
+        let mut taken = 0;
+        while self.key().is_some_and(|key| key < target) {
+            self.is_valid = if taken < steps { self.cursor.next()? } else { self.cursor.seek(target)? };
+            taken += 1;
+        }
+        Ok(())
+    }
+}

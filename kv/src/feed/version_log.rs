@@ -1,0 +1,210 @@
+//! The engine keys of the versions that a store has written last, in chunks. The oldest chunk leaves its commit
+//! timestamps to the zone map.
+//!
+//! A writer only appends a key. A full chunk never changes, so readers sort and search it without blocking writers.
+
+use std::{
+    cmp::Reverse,
+    collections::{BinaryHeap, VecDeque},
+    sync::{Arc, OnceLock},
+};
+
+use proto::Timestamp;
+
+use super::{FeedQuery, range_set::RangeSet, zone_map::ZoneMap};
+use crate::codec;
+
+/// The size of a full chunk, in bytes. Each request examines the whole of the newest chunk, while writers wait.
+const MAX_CHUNK_BYTES: usize = 128 << 10;
+/// The log has at least this many chunks when it is full, so that an eviction removes only a small part of it.
+const MIN_CHUNKS: usize = 16;
+
+/// Engine keys of versions, in the order in which they were written.
+struct Chunk {
+    keys: Vec<u8>,
+    /// The offset in `keys` at which each key ends.
+    ends: Vec<u32>,
+    oldest: Timestamp,
+    newest: Timestamp,
+    /// The positions of the keys in key order. The first reader computes them.
+    order: OnceLock<Vec<u32>>,
+}
+
+impl Default for Chunk {
+    fn default() -> Self {
+        let (oldest, newest) = (Timestamp::MAX, Timestamp::ZERO);
+        Chunk { keys: Vec::new(), ends: Vec::new(), oldest, newest, order: OnceLock::new() }
+    }
+}
+
+fn commit_ts_of(version_key: &[u8]) -> Timestamp {
+    codec::split_versioned(version_key).map_or(Timestamp::ZERO, |(_, commit_ts)| commit_ts)
+}
+
+impl Chunk {
+    fn push(&mut self, version_key: &[u8]) {
+        let commit_ts = commit_ts_of(version_key);
+        (self.oldest, self.newest) = (self.oldest.min(commit_ts), self.newest.max(commit_ts));
+        self.keys.extend_from_slice(version_key);
+        self.ends.push(self.keys.len() as u32);
+    }
+
+    /// Returns the chunk's memory in bytes, including `order`.
+    fn bytes(&self) -> usize {
+        self.keys.len() + 2 * size_of_val(&self.ends[..])
+    }
+
+    fn key(&self, at: u32) -> &[u8] {
+        let start = at.checked_sub(1).map_or(0, |before| self.ends[before as usize]);
+        &self.keys[start as usize..self.ends[at as usize] as usize]
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        (0..self.ends.len() as u32).map(|at| self.key(at))
+    }
+
+    fn overlaps(&self, query: &FeedQuery) -> bool {
+        self.newest > query.since && self.oldest <= query.until
+    }
+
+    /// Returns the lowest key from `from` on whose commit timestamp lies in the interval of `query`.
+    fn first_from(&self, from: &[u8], query: &FeedQuery) -> Option<&[u8]> {
+        let order = self.order.get_or_init(|| {
+            let mut order = Vec::from_iter(0..self.ends.len() as u32);
+            order.sort_unstable_by_key(|at| self.key(*at));
+            order
+        });
+        let later = &order[order.partition_point(|at| self.key(*at) < from)..];
+        later.iter().map(|at| self.key(*at)).find(|key| query.includes(commit_ts_of(key)))
+    }
+}
+
+/// A store's log of recent versions. Each version in its engine is listed here, or is within its zone's bound.
+pub(super) struct VersionLog {
+    open: Chunk,
+    full: VecDeque<Arc<Chunk>>,
+    /// The memory of `full`, in bytes.
+    bytes: usize,
+    limit_bytes: usize,
+    chunk_bytes: usize,
+    pub(super) zones: ZoneMap,
+}
+
+impl VersionLog {
+    /// Creates an empty log whose chunks suit a limit of `memory_bytes`.
+    pub(super) fn new(memory_bytes: usize) -> Self {
+        let chunk_bytes = (memory_bytes / MIN_CHUNKS).min(MAX_CHUNK_BYTES);
+        let (open, full, zones) = (Chunk::default(), VecDeque::new(), ZoneMap::default());
+        VersionLog { open, full, bytes: 0, limit_bytes: memory_bytes, chunk_bytes, zones }
+    }
+
+    pub(super) fn set_limit(&mut self, limit_bytes: usize) {
+        self.limit_bytes = limit_bytes;
+        self.evict();
+    }
+
+    pub(super) fn push(&mut self, version_key: &[u8]) {
+        self.open.push(version_key);
+        if self.open.bytes() >= self.chunk_bytes {
+            let mut chunk = std::mem::take(&mut self.open);
+            chunk.keys.shrink_to_fit();
+            chunk.ends.shrink_to_fit();
+            self.bytes += chunk.bytes();
+            self.full.push_back(Arc::new(chunk));
+            self.evict();
+        }
+    }
+
+    fn evict(&mut self) {
+        while self.bytes > self.limit_bytes
+            && let Some(chunk) = self.full.pop_front()
+        {
+            self.bytes -= chunk.bytes();
+            chunk.iter().for_each(|key| self.zones.raise(key));
+        }
+    }
+
+    /// Returns where the versions in the interval of `query` can be.
+    pub(super) fn hints(&self, query: &FeedQuery) -> VersionHints {
+        let mut chunks = Vec::from_iter(self.full.iter().filter(|chunk| chunk.overlaps(query)).cloned());
+        if self.open.overlaps(query) {
+            let mut newest = Chunk::default();
+            self.open.iter().filter(|key| query.includes(commit_ts_of(key))).for_each(|key| newest.push(key));
+            chunks.push(Arc::new(newest));
+        }
+        VersionHints { chunks, unlisted: self.zones.newer_than(query.since) }
+    }
+}
+
+/// Where an engine snapshot can have the versions of one interval.
+pub(crate) struct VersionHints {
+    chunks: Vec<Arc<Chunk>>,
+    /// The engine keys that must be scanned, because the chunks may lack some of their versions.
+    pub(super) unlisted: RangeSet,
+}
+
+impl VersionHints {
+    /// Returns a cursor over the listed versions in the interval of `query`.
+    pub(super) fn listed<'a>(&'a self, query: &'a FeedQuery) -> ListedVersions<'a> {
+        let first = |(at, chunk): (usize, &'a Arc<Chunk>)| Some(Reverse((chunk.first_from(&[], query)?, at)));
+        let heads = self.chunks.iter().enumerate().filter_map(first).collect();
+        ListedVersions { chunks: &self.chunks, query, heads }
+    }
+}
+
+/// Merges the keys of several chunks in key order.
+pub(super) struct ListedVersions<'a> {
+    chunks: &'a [Arc<Chunk>],
+    query: &'a FeedQuery,
+    /// The next key of each chunk that has one, with the chunk's position.
+    heads: BinaryHeap<Reverse<(&'a [u8], usize)>>,
+}
+
+impl<'a> ListedVersions<'a> {
+    /// Returns the lowest listed engine key from `from` on. `from` must not decrease between calls.
+    pub(super) fn first_from(&mut self, from: &[u8]) -> Option<&'a [u8]> {
+        let chunks = self.chunks;
+        loop {
+            let Reverse((key, at)) = *self.heads.peek()?;
+            if key >= from {
+                return Some(key);
+            }
+            self.heads.pop();
+            self.heads.extend(chunks[at].first_from(from, self.query).map(|key| Reverse((key, at))));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn every_version_is_listed_or_to_be_scanned(
+            versions in prop::collection::vec((0..20u8, 1..50u64), 0..200),
+            since in 0..50u64,
+            memory_bytes in 0..4000usize,
+        ) {
+            let mut log = VersionLog::new(memory_bytes);
+            log.zones.bound(0, Timestamp::ZERO);
+            let keys = Vec::from_iter(versions.iter().map(|(key, ts)| codec::versioned(&[*key], Timestamp(*ts))));
+            keys.iter().for_each(|key| log.push(key));
+            prop_assert!(log.bytes <= memory_bytes);
+            let query = FeedQuery { since: Timestamp(since), until: Timestamp(since + 10), ..FeedQuery::default() };
+            let hints = log.hints(&query);
+            let (mut cursor, mut listed, mut from) = (hints.listed(&query), Vec::new(), Vec::new());
+            while let Some(key) = cursor.first_from(&from) {
+                prop_assert!(query.includes(commit_ts_of(key)));
+                from = [key, &[0]].concat();
+                listed.push(key);
+            }
+            for key in keys.iter().filter(|key| query.includes(commit_ts_of(key))) {
+                prop_assert!(listed.contains(&&key[..]) || hints.unlisted.contains(key));
+            }
+            prop_assert!(hints.unlisted.is_empty() || keys.len() * 17 > memory_bytes);
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! For each part of the key space, an upper bound of the commit timestamps that the version log does not list. A
+//! catch-up scan skips the zones whose bound is not above its `since`.
+//!
+//! ```text
+//!   zones    ├─ table 7: 120 ─┼─ table 8, first regions: 40 ─┼─ last region: 950 ─┼─ received as a snapshot: unknown
+//! ```
+//!
+//! The bound is unknown for data that the store has not seen being written: after its start, and after a Raft snapshot.
+//! A timestamp that PD issues afterwards is a bound, because no commit is more than one above what PD has issued.
+
+use bytes::Bytes;
+use proto::{KeyRange, Timestamp, keyspace};
+
+use super::range_set::RangeSet;
+use crate::codec;
+
+/// Maximum number of zones. Beyond it neighbours are joined, which keeps an insertion into the list cheap.
+const MAX_ZONES: usize = 8192;
+
+/// The engine keys from `start` up to the next zone.
+#[derive(Clone, Debug, Default)]
+struct Zone {
+    start: Bytes,
+    /// No unlisted version that the store has written here is newer.
+    newest: Timestamp,
+    /// Whether `newest` also holds for the versions that the store has not written itself.
+    is_bounded: bool,
+    /// Whether the zone was cut to the borders of one table index.
+    is_one_index: bool,
+}
+
+/// The zones of a store, in key order. The first starts at the empty key.
+#[derive(Debug)]
+pub(super) struct ZoneMap {
+    zones: Vec<Zone>,
+    /// The position of the zone that was raised last. Consecutive keys mostly share it.
+    last: usize,
+    /// How often a bound has become unknown.
+    resets: u64,
+    has_unknown: bool,
+}
+
+impl Default for ZoneMap {
+    fn default() -> Self {
+        ZoneMap { zones: vec![Zone::default()], last: 0, resets: 0, has_unknown: true }
+    }
+}
+
+impl ZoneMap {
+    /// Records that the version with the engine key `version_key` is not listed in the version log.
+    pub(super) fn raise(&mut self, version_key: &[u8]) {
+        let Some((key, commit_ts)) = codec::split_versioned(version_key) else { return };
+        let starts_above = |at: usize| self.zones.get(at).is_none_or(|zone| version_key < &zone.start[..]);
+        if starts_above(self.last) || !starts_above(self.last + 1) {
+            self.last = self.position(version_key);
+        }
+        if !self.zones[self.last].is_one_index
+            && let Some((keyspace, table, index, _)) = keyspace::split_prefix(key)
+        {
+            self.cut_around(&keyspace::index_range(keyspace, table, index));
+            self.last = self.position(version_key);
+            self.zones[self.last].is_one_index = true;
+        }
+        let zone = &mut self.zones[self.last];
+        zone.newest = zone.newest.max(commit_ts);
+    }
+
+    /// Gives a region its own zones while there is room, so that its writes leave the bounds of its neighbours alone.
+    pub(super) fn separate(&mut self, region: &KeyRange) {
+        if self.zones.len() < MAX_ZONES / 2 {
+            self.cut_around(region);
+        }
+    }
+
+    /// Makes the bounds of `range` unknown.
+    pub(super) fn reset(&mut self, range: &KeyRange) {
+        self.cut_around(range);
+        self.zones.iter_mut().filter(|zone| range.contains(&zone.start)).for_each(|zone| zone.is_bounded = false);
+        (self.resets, self.has_unknown) = (self.resets + 1, true);
+    }
+
+    /// If some bounds are unknown, returns the token for [`ZoneMap::bound`].
+    pub(super) fn unknown_bounds(&self) -> Option<u64> {
+        self.has_unknown.then_some(self.resets)
+    }
+
+    /// Sets the unknown bounds to `fresh`, which PD must have issued after `token` was taken. Does nothing if more
+    /// bounds have become unknown since.
+    pub(super) fn bound(&mut self, token: u64, fresh: Timestamp) {
+        if token != self.resets {
+            return;
+        }
+        for zone in self.zones.iter_mut().filter(|zone| !zone.is_bounded) {
+            (zone.newest, zone.is_bounded) = (zone.newest.max(fresh), true);
+        }
+        self.has_unknown = false;
+    }
+
+    /// Returns the engine keys that may have unlisted versions above `since`.
+    pub(super) fn newer_than(&self, since: Timestamp) -> RangeSet {
+        let end = |at: usize| self.zones.get(at + 1).map(|next| next.start.clone()).unwrap_or_default();
+        let newer = self.zones.iter().enumerate().filter(|(_, zone)| !zone.is_bounded || zone.newest > since);
+        newer.map(|(at, zone)| KeyRange::new(zone.start.clone(), end(at))).collect()
+    }
+
+    fn position(&self, key: &[u8]) -> usize {
+        self.zones.partition_point(|zone| &zone.start[..] <= key) - 1
+    }
+
+    /// Makes zones start at both borders of `range`.
+    fn cut_around(&mut self, range: &KeyRange) {
+        if self.zones.len() + 2 > MAX_ZONES {
+            let join = |pair: &[Zone]| Zone {
+                start: pair[0].start.clone(),
+                newest: pair.iter().map(|zone| zone.newest).max().unwrap_or_default(),
+                is_bounded: pair.iter().all(|zone| zone.is_bounded),
+                is_one_index: false,
+            };
+            self.zones = self.zones.chunks(2).map(join).collect();
+        }
+        for border in [&range.start, &range.end] {
+            let at = self.position(border);
+            if self.zones[at].start != *border {
+                let zone = Zone { start: Bytes::copy_from_slice(border), ..self.zones[at].clone() };
+                self.zones.insert(at + 1, zone);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::keyspace::{index_prefix, index_range};
+
+    use super::*;
+
+    fn row(table: u32, n: u8) -> Bytes {
+        [&index_prefix(1, table, 0)[..], &[n]].concat().into()
+    }
+
+    fn bounded_at(ts: u64) -> ZoneMap {
+        let mut zones = ZoneMap::default();
+        zones.bound(zones.unknown_bounds().unwrap(), Timestamp(ts));
+        zones
+    }
+
+    fn newer(zones: &ZoneMap, since: u64) -> Vec<KeyRange> {
+        zones.newer_than(Timestamp(since)).iter().collect()
+    }
+
+    #[test]
+    fn a_write_raises_only_its_index_in_its_region() {
+        let mut zones = bounded_at(10);
+        let last_region = KeyRange::new(row(8, 100), index_range(1, 8, 0).end);
+        zones.separate(&last_region);
+        zones.raise(&codec::versioned(&row(5, 1), Timestamp(20)));
+        zones.raise(&codec::versioned(&row(8, 200), Timestamp(30)));
+        assert_eq!(newer(&zones, 9), [KeyRange::default()]);
+        assert_eq!(newer(&zones, 10), [index_range(1, 5, 0), last_region.clone()]);
+        assert_eq!(newer(&zones, 20), [last_region]);
+        assert!(newer(&zones, 30).is_empty());
+    }
+
+    #[test]
+    fn a_timestamp_from_before_a_snapshot_is_no_bound_for_it() {
+        let (mut zones, first, second) = (bounded_at(10), KeyRange::new("a", "b"), KeyRange::new("x", ""));
+        zones.reset(&first);
+        let token = zones.unknown_bounds().unwrap();
+        zones.reset(&second);
+        zones.bound(token, Timestamp(20));
+        assert_eq!(newer(&zones, 99), [first.clone(), second.clone()]);
+        zones.bound(zones.unknown_bounds().unwrap(), Timestamp(30));
+        assert_eq!((newer(&zones, 29), newer(&zones, 30)), (vec![first, second], vec![]));
+        assert_eq!(zones.unknown_bounds(), None);
+    }
+
+    #[test]
+    fn joined_zones_keep_their_bounds() {
+        let (mut zones, tables) = (bounded_at(1), 1..=MAX_ZONES as u32);
+        let version = |table: u32| codec::versioned(&row(table, 0), Timestamp(u64::from(table)));
+        tables.clone().for_each(|table| zones.raise(&version(table)));
+        assert!(zones.zones.len() <= MAX_ZONES);
+        let newer = zones.newer_than(Timestamp(1000));
+        assert!(tables.skip(1000).all(|table| newer.contains(&version(table))));
+        assert!(!newer.contains(&version(900)));
+    }
+}

@@ -1,0 +1,161 @@
+//! Tests of the change feed on one store. The simulator tests it on a cluster, and under faults.
+
+use proto::wire::{CheckTxnRequest, CommitRequest, PrewriteRequest, kv_request::Body, kv_response};
+
+use super::*;
+use crate::{CacheLimits, Change, CommitOptions, Error, FeedLimits, FeedOptions, SortedRunBuilder, Txn};
+
+const TINY: FeedLimits = FeedLimits { memory_bytes: 0, listed_locks: 0, page_bytes: 1, page_records: 1 };
+
+/// Starts a store with the regions `..h`, `h..p` and `p..`. Its client spills whenever it is asked to make room.
+fn local(feed: FeedLimits) -> LocalKv {
+    let config = ClientConfig { spill_bytes: 0, ..ClientConfig::default() };
+    let local = LocalKv::start_with(&["h".into(), "p".into()], None, config);
+    LocalKv { service: local.service.with_caches(CacheLimits { feed, ..CacheLimits::default() }), ..local }
+}
+
+/// Begins a transaction with `writes`. An empty value is a delete.
+async fn begin(local: &LocalKv, writes: &[(&'static str, &'static str)]) -> Txn {
+    let txn = local.client.begin().await.unwrap();
+    for &(key, value) in writes {
+        let written = if value.is_empty() { txn.delete(key) } else { txn.put(key, value) };
+        written.unwrap();
+    }
+    txn
+}
+
+async fn commit(local: &LocalKv, writes: &[(&'static str, &'static str)]) -> Timestamp {
+    begin(local, writes).await.commit(CommitOptions::default()).await.unwrap()
+}
+
+async fn now(local: &LocalKv) -> Timestamp {
+    local.client.timestamp().await.unwrap()
+}
+
+fn all_keys(since: Timestamp, until: Timestamp) -> FeedOptions {
+    FeedOptions { ranges: vec![KeyRange::default()], since, until, old_values: true }
+}
+
+/// Returns the changes of one step in commit order, each as `key:old>new`.
+async fn step(local: &LocalKv, options: FeedOptions) -> Result<String, Error> {
+    let (mut scan, mut changes) = (local.client.changes(options), Vec::new());
+    while let Some(page) = scan.next_page().await? {
+        changes.extend(page);
+    }
+    changes.sort_by_key(|change| (change.commit_ts, change.start_ts, change.key.clone()));
+    let text = |bytes: Option<&Bytes>| String::from_utf8_lossy(bytes.map_or(&[][..], |bytes| &bytes[..])).into_owned();
+    let show = |c: &Change| format!("{}:{}>{}", text(Some(&c.key)), text(c.old_value.as_ref()), text(c.value.as_ref()));
+    Ok(Vec::from_iter(changes.iter().map(show)).join(" "))
+}
+
+async fn since(local: &LocalKv, since: Timestamp) -> String {
+    step(local, all_keys(since, now(local).await)).await.unwrap()
+}
+
+async fn call(local: &LocalKv, key: &[u8], body: Body) -> kv_response::Body {
+    let (_, reply) = local.client.call(key, local.client.deadline(), || body.clone()).await.unwrap();
+    reply.response.body.unwrap()
+}
+
+#[tokio::test]
+async fn the_index_and_the_catch_up_scan_give_the_same_changes() {
+    for (limits, is_followed) in [(FeedLimits::default(), true), (FeedLimits::default(), false), (TINY, true)] {
+        let local = local(limits);
+        let first = commit(&local, &[("a", "0"), ("k", "0")]).await;
+        if is_followed {
+            assert_eq!(since(&local, Timestamp::ZERO).await, "a:>0 k:>0");
+        }
+        let start = now(&local).await.max(first);
+        commit(&local, &[("a", "1"), ("b", "1")]).await;
+        let locker = begin(&local, &[("x", "")]).await;
+        locker.lock("a").unwrap();
+        locker.commit(CommitOptions::default()).await.unwrap();
+        let middle = commit(&local, &[("a", "2"), ("k", "")]).await;
+        commit(&local, &[("a", "3"), ("k", "3")]).await;
+        assert_eq!(since(&local, start).await, "a:0>1 b:>1 x:> a:1>2 k:0> a:2>3 k:>3");
+        assert_eq!(since(&local, middle).await, "a:2>3 k:>3");
+        let ranges = vec![KeyRange::new("j", "l"), KeyRange::new("a", "b")];
+        let some = FeedOptions { ranges, since: start, until: middle, old_values: false };
+        assert_eq!(step(&local, some).await.unwrap(), "a:>1 a:>2 k:>");
+    }
+}
+
+#[tokio::test]
+async fn a_large_transaction_is_pushed_and_comes_whole() {
+    for limits in [FeedLimits::default(), TINY] {
+        let local = local(limits);
+        let start = now(&local).await;
+        let large = begin(&local, &[("a", "1"), ("c", "1"), ("k", "1"), ("x", "1")]).await;
+        large.make_room().await.unwrap();
+        let undone = begin(&local, &[("d", "9"), ("y", "9")]).await;
+        undone.make_room().await.unwrap();
+        commit(&local, &[("b", "2")]).await;
+        let resolved = now(&local).await;
+        assert_eq!(step(&local, all_keys(start, resolved)).await.unwrap(), "b:>2");
+        assert_eq!(since(&local, resolved).await, "");
+        large.put("z", "1").unwrap();
+        assert!(large.commit(CommitOptions::default()).await.unwrap() > resolved);
+        undone.rollback();
+        assert_eq!(since(&local, resolved).await, "a:>1 c:>1 k:>1 x:>1 z:>1");
+    }
+}
+
+#[tokio::test]
+async fn a_step_waits_for_a_lock_and_finishes_its_commit() {
+    let local = local(FeedLimits::default());
+    let start_ts = now(&local).await;
+    assert_eq!(since(&local, start_ts).await, "");
+    for key in ["a", "k"] {
+        let mutations = vec![proto::wire::Mutation { key: key.into(), value: "1".into(), ..Default::default() }];
+        let (primary, start_ts) = ("a".into(), start_ts.0);
+        let prewrite = PrewriteRequest { mutations, primary, start_ts, ttl_ms: 60_000, ..Default::default() };
+        call(&local, key.as_bytes(), Body::Prewrite(prewrite)).await;
+    }
+    let commit_ts = now(&local).await.0;
+    let mut changes = since(&local, start_ts).boxed();
+    assert!(tokio::time::timeout(Duration::from_millis(100), &mut changes).await.is_err());
+    let primary = CommitRequest { keys: vec!["a".into()], start_ts: start_ts.0, commit_ts, primary: "a".into() };
+    call(&local, b"a", Body::Commit(primary)).await;
+    assert_eq!(changes.await, "a:>1 k:>1");
+}
+
+#[tokio::test]
+async fn a_commit_that_was_pushed_once_is_not_pushed_again() {
+    let local = local(FeedLimits::default());
+    let large = begin(&local, &[("a", "1")]).await;
+    large.make_room().await.unwrap();
+    let (start_ts, commit_ts) = (large.start_ts().0, now(&local).await.0);
+    for is_passed in [true, false] {
+        let now = now(&local).await.0;
+        let push =
+            CheckTxnRequest { primary: "a".into(), start_ts, current_ts: now, pass_ts: now, ..Default::default() };
+        let answer = call(&local, b"a", Body::CheckTxn(push)).await;
+        assert!(matches!(answer, kv_response::Body::CheckTxn(check) if check.passed == is_passed));
+        let commit = CommitRequest { keys: vec!["a".into()], start_ts, commit_ts, primary: "a".into() };
+        let answer = call(&local, b"a", Body::Commit(commit)).await;
+        assert!(matches!(answer, kv_response::Body::Commit(commit) if commit.error.is_some()));
+    }
+}
+
+#[tokio::test]
+async fn a_bulk_load_is_an_old_value_but_no_change() {
+    let local = local(FeedLimits::default());
+    let (start, mut rows) = (now(&local).await, SortedRunBuilder::default());
+    rows.push(b"a", b"0");
+    rows.push(b"b", b"0");
+    local.client.load_in_background(rows, false).await.unwrap();
+    commit(&local, &[("a", "1")]).await;
+    assert_eq!(since(&local, start).await, "a:0>1");
+}
+
+#[tokio::test]
+async fn a_step_stays_between_the_safe_point_and_the_present() {
+    let local = local(FeedLimits::default());
+    let (old, safe_point) = (now(&local).await, now(&local).await);
+    local.pd.set_safe_point(safe_point);
+    let until = now(&local).await;
+    assert_eq!(step(&local, all_keys(old, until)).await, Err(Error::SnapshotTooOld { ts: old, safe_point }));
+    assert_eq!(step(&local, all_keys(safe_point, until)).await, Ok(String::new()));
+    let future = Timestamp::new(until.physical_ms() + 60_000, 0);
+    assert!(matches!(step(&local, all_keys(until, future)).await, Err(Error::BadTimestamp(_))));
+}

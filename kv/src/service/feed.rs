@@ -1,0 +1,179 @@
+//! Serves the change feed, for one region or for all regions that the store leads. [`crate::feed`] has the logic
+//! without I/O.
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use futures::future::{Either, select};
+use proto::{
+    KeyRange, PD_REGION, PeerRole, RegionId,
+    wire::{FeedRequest, FeedResponse, KeyError, RegionError, RegionFeedPage, ReplicaTerm, kv_response::Body},
+};
+use raftstore::{RegionSnapshot, ReplicaView, Role, Target, engine::Snapshot};
+
+use super::{Call, read::reply};
+use crate::{
+    Reply,
+    feed::{FeedQuery, lock_index::LockHints, page::PageReader, range_set::RangeSet},
+    mvcc::MvccError,
+    planted::Planted,
+};
+
+/// How long a request for all regions waits for writes in flight. A region that takes longer is left out, so that it
+/// does not hold up the others.
+const WRITE_PATIENCE: Duration = Duration::from_millis(200);
+/// The pause between two looks at the locks of small transactions. Most of them are gone within one commit's time, so
+/// waiting here is cheaper than asking their primaries.
+const LOCK_POLL: Duration = Duration::from_millis(3);
+/// The number of such pauses, after which the locks are reported to the client.
+const LOCK_POLLS: usize = 8;
+
+/// A region that this store has led at some instant after the request arrived.
+struct LedRegion {
+    view: Arc<ReplicaView>,
+    /// The stores of its voters, if it had no lease because it hibernates. Otherwise empty.
+    voters: Vec<u64>,
+}
+
+impl Call<'_> {
+    pub(super) async fn feed(&self, request: FeedRequest) -> Result<Reply, RegionError> {
+        let response = self.feed_response(&FeedQuery::from(request)).await?;
+        let refused = |error| FeedResponse { error: Some(error), ..FeedResponse::default() };
+        Ok(reply(Body::Feed(response.unwrap_or_else(refused))))
+    }
+
+    async fn feed_response(&self, query: &FeedQuery) -> Result<Result<FeedResponse, KeyError>, RegionError> {
+        if let Err(refused) = self.check_timestamp(query.until).await? {
+            return Ok(Err(refused));
+        }
+        self.inner.concurrency.close(query.until);
+        self.activate_feed_index().await?;
+        let response = match self.target.region {
+            RegionId(0) => self.store_feed(query).await,
+            _ => self.region_feed(query).await?,
+        };
+        Ok(self.check_age(query.since).await?.and_then(|()| response.map_err(KeyError::from)))
+    }
+
+    /// Keeps the index of recent writes at its full size, and tells it how old the data is that it has not seen.
+    async fn activate_feed_index(&self) -> Result<(), RegionError> {
+        let index = &self.inner.caches.feed;
+        index.lock().activate(self.inner.clock.now());
+        let token = index.lock().unknown_bounds();
+        if let Some(token) = token {
+            let fresh = self.fresh_timestamp().await?;
+            index.lock().bound(token, fresh);
+        }
+        Ok(())
+    }
+
+    /// Reads the request's region as its leader, which wakes the region if it hibernates.
+    async fn region_feed(&self, query: &FeedQuery) -> Result<Result<FeedResponse, MvccError>, RegionError> {
+        // The lock index is complete only once this store is known to have applied all acknowledged writes, and
+        // only while it stays the leader.
+        let RegionSnapshot { region, term, .. } = self.snapshot().await?;
+        let ranges = RangeSet::from_iter(query.ranges.within(&region.range));
+        self.within("waiting for a write in flight", self.writes_ended(query, &ranges)).await?;
+        let locks = self.lock_hints(query, &ranges).await;
+        let snapshot = self.snapshot().await?;
+        if snapshot.term != term {
+            return Err(RegionError::stale_command());
+        }
+        let pages = self.read_pages(query, (&locks, &*snapshot.engine), &[&snapshot.region.range]);
+        Ok(pages.map(|pages| FeedResponse { pages, ..FeedResponse::default() }))
+    }
+
+    /// Reads the regions that this store leads under a lease or in hibernation. It wakes none of them.
+    async fn store_feed(&self, query: &FeedQuery) -> Result<FeedResponse, MvccError> {
+        let store = &self.inner.store;
+        let mut views = store.replica_views();
+        views.retain(|view| view.region.id != PD_REGION && query.ranges.overlaps(&view.region.range));
+        let term = |view: &Arc<ReplicaView>| ReplicaTerm { region_id: view.region.id.0, term: view.term.0 };
+        let hibernating = views.iter().filter(|view| view.asleep).map(term).collect();
+        let mut led = Vec::from_iter(views.into_iter().filter_map(|view| self.led_region(view)));
+        led.sort_by(|a, b| a.view.region.range.start.cmp(&b.view.region.range.start));
+        // The views are not of one instant, so a region and its predecessor may both be among them.
+        led.dedup_by(|later, earlier| earlier.view.region.range.contains(&later.view.region.range.start));
+        let ranges = RangeSet::from_iter(led.iter().flat_map(|led| query.ranges.within(&led.view.region.range)));
+        let writes_ended = pin!(self.writes_ended(query, &ranges));
+        if let Either::Right(_) = select(writes_ended, self.inner.clock.sleep(WRITE_PATIENCE)).await {
+            led.retain(|led| self.inner.concurrency.in_flight_in(&led.view.region.range, query.until).is_none());
+        }
+        let locks = self.lock_hints(query, &ranges).await;
+        let snapshot = store.engine_snapshot();
+        // A write in flight also ends when its leader steps down, and the next leader may still commit it.
+        led.retain(|led| store.replica_view(led.view.region.id).is_some_and(|now| is_same_leader(&led.view, &now)));
+        let regions = Vec::from_iter(led.iter().map(|led| &led.view.region.range));
+        let mut pages = self.read_pages(query, (&locks, &*snapshot), &regions)?;
+        for (page, LedRegion { view, voters }) in pages.iter_mut().zip(led) {
+            (page.region_id, page.term, page.voters) = (view.region.id.0, view.term.0, voters);
+            if let Some(child) = view.split_off.last().filter(|_| self.inner.plant.has(Planted::FeedIgnoresSplit)) {
+                page.range = Some((&KeyRange::new(view.region.range.start.clone(), child.range.end.clone())).into());
+            }
+        }
+        Ok(FeedResponse { pages, hibernating, error: None })
+    }
+
+    fn led_region(&self, view: Arc<ReplicaView>) -> Option<LedRegion> {
+        if view.role != Role::Leader || !view.serves || view.merging {
+            return None;
+        }
+        let target = Target { region: view.region.id, epoch: view.region.epoch, term: Some(view.term) };
+        if self.inner.store.leased(&target).is_some() {
+            return Some(LedRegion { view, voters: Vec::new() });
+        }
+        // A hibernating leader has applied its whole log, and is in no joint state.
+        let voters = view.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
+        let voters = Vec::from_iter(voters.map(|peer| peer.store.0));
+        (view.asleep && !voters.is_empty()).then_some(LedRegion { view, voters })
+    }
+
+    /// Completes when `ranges` have no write in flight that may commit at or below the query's `until`.
+    async fn writes_ended(&self, query: &FeedQuery, ranges: &RangeSet) {
+        let ranges = Vec::from_iter(ranges.iter());
+        for range in &ranges {
+            while let Some(write) = self.inner.concurrency.in_flight_in(range, query.until) {
+                write.done().await;
+            }
+        }
+    }
+
+    /// Waits briefly for the small transactions that have locks in `ranges`, and returns where locks may be left.
+    async fn lock_hints(&self, query: &FeedQuery, ranges: &RangeSet) -> LockHints {
+        if self.inner.plant.has(Planted::FeedPassesLocks) {
+            return LockHints::default();
+        }
+        let index = &self.inner.caches.feed;
+        for _ in 0..LOCK_POLLS {
+            let is_blocked = index.lock().locks().blocks(query, ranges);
+            if !is_blocked {
+                break;
+            }
+            self.inner.clock.sleep(LOCK_POLL).await;
+        }
+        index.lock().locks().hints(query)
+    }
+
+    /// Reads one page for each of the sorted `regions`. `locks` must have been taken before `snapshot`.
+    fn read_pages(
+        &self,
+        query: &FeedQuery,
+        (locks, snapshot): (&LockHints, &dyn Snapshot),
+        regions: &[&KeyRange],
+    ) -> Result<Vec<RegionFeedPage>, MvccError> {
+        if regions.is_empty() {
+            return Ok(Vec::new());
+        }
+        let index = &self.inner.caches.feed;
+        let limits = index.lock().limits();
+        let versions = index.lock().version_hints(query);
+        let mut reader = PageReader::new((locks, snapshot, &versions), query, limits);
+        let pages = regions.iter().map(|range| reader.read_region(range)).collect::<Result<Vec<_>, _>>()?;
+        index.lock().locks().learn(reader.finish());
+        Ok(pages)
+    }
+}
+
+/// Returns whether a replica that led its region in the state `before` has led it without a change until `now`.
+fn is_same_leader(before: &ReplicaView, now: &ReplicaView) -> bool {
+    now.role == Role::Leader && now.term == before.term && now.region.epoch == before.region.epoch
+}
