@@ -11,7 +11,7 @@ use catalog::{
 };
 use proto::wire::SignalRequest;
 
-use super::{Session, settings::Settings, transaction::State};
+use super::{Session, replication::slots, settings::Settings, transaction::State};
 use crate::{
     advisory::{AdvisoryRequest, Name, Scope},
     backend::Backend,
@@ -56,6 +56,7 @@ impl Session {
                 return Ok(void());
             }
             "set_config" => return self.set_config(arguments),
+            _ if slots::is_function(name) => return Box::pin(self.slot_function(name, arguments)).await,
             _ if arguments.iter().any(Datum::is_null) => return Ok(Datum::Null),
             _ => {}
         }
@@ -85,6 +86,7 @@ impl Session {
             }
             pg::check_table::NAME => Box::pin(self.call_check_table(&arguments[0])).await,
             "pg_event_trigger_table_rewrite_oid" | "pg_event_trigger_table_rewrite_reason" => self.table_rewrite(name),
+            "pg_logical_emit_message" => Box::pin(self.emit_message(arguments)).await,
             "pg_export_snapshot" => self.export_snapshot().await.map(Datum::text),
             _ if super::large_objects::is_function(name) => Box::pin(self.large_object_function(name, arguments)).await,
             _ if name.starts_with("pg_stat_reset") || name == "pg_stat_statements_reset" => {
