@@ -229,7 +229,10 @@ mod tests {
             state.receive(&feedback(flushed, false), at(ms)).unwrap();
             state.confirmation(at(ms)).map(|lsn| lsn.0)
         };
-        assert_eq!((flush(&mut state, 0, 0), flush(&mut state, 9, 0), flush(&mut state, 15, 0)), (None, None, Some(15)));
+        assert_eq!(
+            (flush(&mut state, 0, 0), flush(&mut state, 9, 0), flush(&mut state, 15, 0)),
+            (None, None, Some(15))
+        );
         assert_eq!((flush(&mut state, u64::MAX, 999), flush(&mut state, 0, 1000)), (None, Some(20)));
         state.send(message(32, true));
         assert_eq!((flush(&mut state, 32, 1199), flush(&mut state, 32, 1200)), (None, Some(32)));
