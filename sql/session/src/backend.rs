@@ -26,7 +26,7 @@ use catalog::{
 use parking_lot::Mutex;
 use proto::{
     Timestamp,
-    wire::{Progress, SessionState, SessionStatus, SignalRequest},
+    wire::{Progress, SenderStatus, SessionState, SessionStatus, SignalRequest},
 };
 use table::{
     counters::{Counter, Counters},
@@ -83,7 +83,7 @@ pub struct Backend {
     pub(crate) advisory: Arc<SessionAdvisoryLocks>,
     /// Cancels the session's statement or terminates the session.
     pub(crate) cancel: CancelToken,
-    client_address: String,
+    client: ClientConnection,
     pub(crate) started_us: u64,
     /// The settings that FlareDB accepts but ignores, and about which the client has already had a notice.
     pub(crate) noted_settings: Mutex<BTreeSet<String>>,
@@ -94,6 +94,23 @@ pub struct Backend {
     secret: OnceLock<Bytes>,
     notices: Mutex<Vec<SqlError>>,
     activity: Mutex<Activity>,
+}
+
+/// How a session's client has connected.
+#[derive(Debug)]
+struct ClientConnection {
+    /// ADDRESS:PORT; empty if unknown.
+    address: String,
+    is_replication: bool,
+}
+
+/// A read-only transaction that keeps an exported snapshot from garbage collection.
+struct ExportedSnapshot(kv::Txn);
+
+impl std::fmt::Debug for ExportedSnapshot {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "ExportedSnapshot({})", self.0.start_ts())
+    }
 }
 
 /// Notifications that have not been sent to the client yet.
@@ -113,11 +130,41 @@ struct Activity {
     query_started_us: u64,
     state_changed_us: u64,
     application_name: String,
+    /// The snapshot of a slot that the session's last command has created.
+    exported_snapshot: Option<ExportedSnapshot>,
     transaction: Option<TransactionActivity>,
     progress: Option<Progress>,
     /// How long a lock wait must last to be logged (`deadlock_timeout`); `None` if `log_lock_waits` is off.
     log_lock_waits_after: Option<Duration>,
     times: UncountedTimes,
+    slots: SlotActivity,
+}
+
+/// A session's use of replication slots.
+#[derive(Debug, Default)]
+struct SlotActivity {
+    /// The name of each living [`SlotClaim`].
+    claims: Vec<String>,
+    /// The names of the session's temporary slots.
+    temporary: BTreeSet<String>,
+    sender: Option<SenderStatus>,
+}
+
+/// Lists a replication slot in its session's status until it is dropped.
+#[derive(Debug)]
+pub(crate) struct SlotClaim {
+    backend: Arc<Backend>,
+    name: String,
+}
+
+impl Drop for SlotClaim {
+    fn drop(&mut self) {
+        let slots = &mut self.backend.activity.lock().slots;
+        if let Some(at) = slots.claims.iter().position(|name| *name == self.name) {
+            slots.claims.swap_remove(at);
+        }
+        slots.sender = None;
+    }
 }
 
 /// The times of a session, in microseconds, that are not yet part of its database's counters.
@@ -186,7 +233,10 @@ impl Backends {
             sequences,
             advisory: advisory(pid),
             cancel: CancelToken::default(),
-            client_address: startup.client_address.clone(),
+            client: ClientConnection {
+                address: startup.client_address.clone(),
+                is_replication: startup.is_replication,
+            },
             started_us: now_us,
             noted_settings: Mutex::default(),
             pending: Mutex::default(),
@@ -269,6 +319,16 @@ impl Backend {
     /// Returns the session's advisory locks.
     pub fn advisory(&self) -> &Arc<SessionAdvisoryLocks> {
         &self.advisory
+    }
+
+    /// Returns whether the session is a replication connection.
+    pub fn is_walsender(&self) -> bool {
+        self.client.is_replication
+    }
+
+    /// Lets other sessions import the snapshot of the read-only transaction `snapshot`, instead of an earlier one.
+    pub(crate) fn set_exported_snapshot(&self, snapshot: Option<kv::Txn>) {
+        self.activity.lock().exported_snapshot = snapshot.map(ExportedSnapshot);
     }
 
     /// Sets the secret that a CancelRequest must present. Only the first call has an effect.
@@ -472,6 +532,39 @@ impl Backend {
         }
     }
 
+    /// Tells other sessions that this one uses the replication slot `name`, or is about to.
+    pub(crate) fn claim_slot(self: &Arc<Self>, name: &str) -> SlotClaim {
+        self.activity.lock().slots.claims.push(name.to_owned());
+        SlotClaim { backend: Arc::clone(self), name: name.to_owned() }
+    }
+
+    /// Records whether the session has a temporary slot of this name.
+    pub(crate) fn set_temporary_slot(&self, name: &str, exists: bool) {
+        let temporary = &mut self.activity.lock().slots.temporary;
+        match exists {
+            true => temporary.insert(name.to_owned()),
+            false => temporary.remove(name),
+        };
+    }
+
+    pub(crate) fn has_temporary_slot(&self, name: &str) -> bool {
+        self.activity.lock().slots.temporary.contains(name)
+    }
+
+    /// Gives up the session's temporary slots, which then count as dropped.
+    pub(crate) fn end_temporary_slots(&self) {
+        self.activity.lock().slots.temporary.clear();
+    }
+
+    /// Records the progress of the session's replication stream.
+    pub(crate) fn set_sender(&self, sender: SenderStatus) {
+        self.activity.lock().slots.sender = Some(sender);
+    }
+
+    pub(crate) fn sender(&self) -> Option<SenderStatus> {
+        self.activity.lock().slots.sender
+    }
+
     fn status(&self) -> SessionStatus {
         let activity = self.activity.lock();
         let open = activity.transaction.as_ref();
@@ -480,13 +573,17 @@ impl Backend {
             xid: open.map_or(0, |open| open.xid),
             admission_wait: self.cancel.admission_wait(),
             progress: activity.progress.clone(),
+            slots: activity.slots.claims.iter().chain(&activity.slots.temporary).cloned().collect(),
+            sender: activity.slots.sender,
             read_only: open.is_some_and(|open| open.read_only),
             safe_snapshot_blockers: open.map_or_else(Vec::new, |open| open.blockers.clone()),
             database: self.database.name.clone(),
             database_id: self.database.id,
             user: self.user.clone(),
             application_name: activity.application_name.clone(),
-            client_address: self.client_address.clone(),
+            client_address: self.client.address.clone(),
+            is_walsender: self.client.is_replication,
+            exported_snapshot: activity.exported_snapshot.as_ref().map_or(0, |snapshot| snapshot.0.start_ts().0),
             started_us: self.started_us,
             state: activity.state as i32,
             query: Bytes::copy_from_slice(&activity.query),

@@ -4,14 +4,13 @@
 
 use catalog::error::SqlResult;
 use planner::plan::{Aggregate, SortKey};
-use table::spill::{Reservation, SpillSpace};
+use table::spill::{Reservation, Sorter, SpillSpace};
 
 use super::groups::{Groups, InputRow};
 use crate::{
     execution::{Execution, NodeRef},
     hash_table::KeyTable,
     incomparable::IncomparableKeys,
-    sorter::Sorter,
 };
 
 pub(super) struct GroupTable {
@@ -122,7 +121,7 @@ impl GroupTable {
 
     /// Reads the next row from `overflow`. Returns `true` if there is one and it has the same key as the previous row.
     fn read_record(&mut self) -> SqlResult<bool> {
-        let Some((key, record)) = self.overflow.as_mut().map_or(Ok(None), Sorter::next)? else {
+        let Some((key, record)) = self.overflow.as_mut().map_or(Ok(None), Sorter::read)? else {
             (self.overflow, self.has_record) = (None, false);
             return Ok(false);
         };
