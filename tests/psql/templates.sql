@@ -33,6 +33,11 @@ CREATE TYPE sized AS (n small, moods mood[], home regclass);
 CREATE TYPE moods AS RANGE (subtype = mood);
 CREATE TABLE nested (who person, others person[], s sized, all_sizes sized[], r moods, m moods_multirange, homes regclass[]);
 INSERT INTO nested VALUES (1, ARRAY[2], (1, '{low,NULL}', 'shop.odd'), ARRAY[(2, '{}', NULL)::sized], '[low,)', '{[low,high]}', '{shop.even}');
+CREATE TABLE measured AS SELECT ARRAY['low']::mood[] AS ms, ('high', n % 2)::pair AS p FROM generate_series(1, 10) n;
+CREATE STATISTICS both_columns (mcv) ON ms, p FROM measured;
+ANALYZE measured;
+SELECT lo_from_bytea(4711, 'a photo');
+GRANT SELECT ON LARGE OBJECT 4711 TO copier;
 \c postgres
 SET ROLE copier;
 CREATE DATABASE copied TEMPLATE original;
@@ -57,7 +62,11 @@ DELETE FROM shop.people WHERE id = 2;
 SELECT * FROM shop.orders ORDER BY n;
 SELECT (SELECT count(*) FROM names), * FROM counted;
 SELECT col_description('shop.people'::regclass, 6);
+SELECT reltuples FROM pg_class WHERE relname = 'measured';
+SELECT attname, most_common_vals, most_common_elems FROM pg_stats WHERE tablename = 'measured' ORDER BY 1;
+SELECT most_common_freqs FROM pg_stats_ext;
 SET ROLE copier;
+SELECT lo_get(4711);
 SELECT name FROM shop.people WHERE m = 'high';
 SELECT * FROM names;
 \c postgres

@@ -12,6 +12,7 @@
 //! files that have changed.
 
 mod create;
+pub mod database;
 pub mod format;
 mod nodes;
 mod restore;

@@ -28,6 +28,7 @@ mod public_kv;
 mod recovery;
 mod refusals;
 mod regions;
+mod restore_database;
 mod replication;
 mod security;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]

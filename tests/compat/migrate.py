@@ -1,0 +1,265 @@
+"""`flaredb migrate` moves databases from PostgreSQL while they are in use.
+
+    ./dev compat migrate [shop] [objects] [failures] [--orders 20000] [--nodes 3] [--postgres-bin FOLDER]
+
+shop      the shop of bench/workloads moves under pgbench's load, by one command; psql then compares all tables
+objects   what replication does not carry, or would do twice: tables without a key, large objects, triggers and others
+failures  the command is killed again and again; a refused schema, DDL at the source, a conflict and a difference
+"""
+
+import argparse
+import contextlib
+import pathlib
+import random
+import re
+import subprocess
+import tempfile
+import time
+
+from tests.harness.checks import Checks, wait_for
+from tests.harness.servers import FlareDB, Postgres
+
+SHOP = pathlib.Path(__file__).resolve().parents[2] / "bench/workloads/shop"
+PATIENCE_SECONDS = 900
+# For how long the load goes on after the cluster has begun to follow.
+FOLLOW_SECONDS = 5
+
+OBJECTS = """
+CREATE ROLE objects_owner LOGIN; CREATE ROLE objects_reader; GRANT objects_reader TO objects_owner;
+ALTER ROLE objects_owner SET search_path = "My Schema", public;
+ALTER DATABASE objects OWNER TO objects_owner; ALTER DATABASE objects SET DateStyle = German;
+CREATE SCHEMA "My Schema";
+CREATE TABLE "My Schema"."a;b" (id serial PRIMARY KEY, "x y" text, d date, twice int GENERATED ALWAYS AS (2 * id) STORED);
+INSERT INTO "My Schema"."a;b" ("x y", d) VALUES (E'a\\tb\\nc', '2026-02-01'), (NULL, NULL);
+CREATE TABLE keyless (n numeric, j json); INSERT INTO keyless VALUES (1.0, '{"a":  1}'), (1.00, NULL), (1.00, NULL);
+CREATE TABLE whole (n numeric, t text); ALTER TABLE whole REPLICA IDENTITY FULL; INSERT INTO whole VALUES (1, 'a'), (1, 'a');
+CREATE TABLE deferred (id int PRIMARY KEY DEFERRABLE); INSERT INTO deferred VALUES (1), (2);
+CREATE UNLOGGED TABLE cache (k int PRIMARY KEY); INSERT INTO cache VALUES (1);
+CREATE TABLE parent (id int PRIMARY KEY, n int); CREATE TABLE child () INHERITS (parent);
+INSERT INTO parent VALUES (1, -1); INSERT INTO child VALUES (2, -2);
+ALTER TABLE parent ADD CONSTRAINT positive CHECK (n > 0) NOT VALID; COMMENT ON CONSTRAINT positive ON parent IS 'new rows';
+CREATE TABLE events (id int PRIMARY KEY, at timestamptz DEFAULT now()) PARTITION BY RANGE (id);
+CREATE TABLE early PARTITION OF events FOR VALUES FROM (0) TO (100); CREATE TABLE late PARTITION OF events DEFAULT;
+CREATE TABLE log (id serial PRIMARY KEY, event int);
+CREATE FUNCTION logged() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.log (event) VALUES (NEW.id); RETURN NULL; END';
+CREATE TRIGGER logged AFTER INSERT ON events FOR EACH ROW EXECUTE FUNCTION logged(); ALTER TABLE early ENABLE ALWAYS TRIGGER logged;
+INSERT INTO events VALUES (1), (200);
+CREATE FUNCTION total() RETURNS bigint BEGIN ATOMIC SELECT 1; SELECT CASE WHEN true THEN count(*) END FROM events; END;
+CREATE MATERIALIZED VIEW inner_view AS SELECT count(*) FROM keyless; CREATE MATERIALIZED VIEW a_view AS TABLE inner_view;
+SELECT lo_from_bytea(4711, convert_to(repeat('photo', 300000), 'UTF8')); GRANT SELECT ON LARGE OBJECT 4711 TO objects_reader;
+GRANT SELECT ON keyless TO objects_reader;
+"""
+OBJECT_WRITES = """
+UPDATE keyless SET n = n + 1; UPDATE deferred SET id = 3 - id; UPDATE child SET n = 2; DELETE FROM cache; INSERT INTO cache VALUES (2);
+INSERT INTO events VALUES (2), (201); UPDATE events SET id = 300 WHERE id = 1; UPDATE whole SET t = 'b'; SELECT lo_put(4711, 0, 'P');
+INSERT INTO "My Schema"."a;b" (d) VALUES ('2026-03-04');
+"""
+OBJECT_QUERIES = [
+    "TABLE a_view",
+    "SELECT md5(lo_get(oid)), lomacl FROM pg_largeobject_metadata",
+    "SELECT tgrelid::regclass::text, tgname, tgenabled FROM pg_trigger WHERE NOT tgisinternal ORDER BY 1",
+    "SELECT conrelid::regclass::text, convalidated, obj_description(oid) FROM pg_constraint WHERE conname = 'positive' ORDER BY 1",
+    "SELECT datdba::regrole, current_setting('DateStyle'), total() FROM pg_database WHERE datname = current_database()",
+    "SELECT rolconfig, rolcanlogin, pg_has_role(oid, 'objects_reader', 'MEMBER') FROM pg_roles WHERE rolname = 'objects_owner'",
+    "SELECT relacl FROM pg_class WHERE relname = 'keyless'",
+    "INSERT INTO events VALUES (3) RETURNING id",
+    "SELECT max(id), count(*) FROM log",
+]
+
+
+def psql(system, database, *arguments):
+    command = ["psql", "-XAtq", "-h", "127.0.0.1", "-p", str(system.sql_port()), "-U", "postgres", "-d", database]
+    done = subprocess.run([*command, "-v", "ON_ERROR_STOP=1", *map(str, arguments)], capture_output=True, text=True)
+    if done.returncode != 0:
+        raise SystemExit(f"{system.name}: psql {' '.join(map(str, arguments))[:200]} failed:\n{done.stderr[-2000:]}")
+    return done.stdout.strip()
+
+
+class Migration:
+    """One database of the source, and the commands that move it."""
+
+    def __init__(self, postgres, cluster, checks, database):
+        self.postgres, self.cluster, self.checks, self.database = postgres, cluster, checks, database
+        self.log = cluster.folder / f"migrate-{database}.log"
+        postgres.sql(f"CREATE DATABASE {database}")
+
+    def source(self, sql):
+        return psql(self.postgres, self.database, "-c", sql)
+
+    def target(self, sql):
+        return psql(self.cluster, self.database, "-c", sql)
+
+    @contextlib.contextmanager
+    def started(self, *flags):
+        """Runs the command in the background, and kills it at the end of the block."""
+        source = f"postgresql://postgres@127.0.0.1:{self.postgres.sql_port()}/{self.database}"
+        command = [self.cluster.binary, "migrate", "--from", source, "--to", f"127.0.0.1:{self.cluster.sql_port()}", "--quiet-seconds", "2"]
+        command += ["--pg-dump", f"{self.postgres.bin}/pg_dump", *flags]
+        with open(self.log, "w") as log, subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log) as process:
+            try:
+                yield process
+            finally:
+                process.kill()
+
+    def ends(self, name, process, succeeds, *words):
+        """Checks the command's exit status and output."""
+        status, output = process.wait(PATIENCE_SECONDS), self.log.read_text()
+        held = (status == 0) == succeeds and all(word in output for word in words)
+        self.checks.holds(name, held, "" if held else f"status {status}\n{output[-3000:]}")
+
+    def run(self, name, flags, succeeds, *words):
+        with self.started(*flags) as process:
+            self.ends(name, process, succeeds, *words)
+
+    def check_same(self, name, queries):
+        """Checks that both sides give the same rows, in any order."""
+        different = [query for query in queries if sorted(self.source(query).splitlines()) != sorted(self.target(query).splitlines())]
+        self.checks.holds(name, not different, "; ".join(different))
+
+    def check_source_is_clean(self):
+        left = self.source("SELECT slot_name FROM pg_replication_slots WHERE database = current_database() UNION ALL SELECT pubname FROM pg_publication")
+        self.checks.holds("the source has no slot and no publication", not left, left)
+
+    def check_result(self):
+        names = "SELECT oid::regclass FROM pg_class WHERE relkind = '{}' AND relnamespace::regnamespace::text !~ '^(pg_|information_schema)'"
+        tables, sequences = (self.source(names.format(kind)).splitlines() for kind in "rS")
+        self.check_same(f"{len(tables)} tables are equal", [f"SET TimeZone = UTC; SELECT * FROM ONLY {name}" for name in tables])
+        self.check_same(f"{len(sequences)} sequences are equal", [f"SELECT last_value, is_called FROM {name}" for name in sequences])
+        self.check_source_is_clean()
+        left = self.target("SELECT subname FROM pg_subscription UNION ALL SELECT datname FROM pg_database WHERE datname ~ 'migrate'")
+        self.checks.holds("the cluster has no subscription and no scratch database", not left, left)
+
+    @contextlib.contextmanager
+    def load(self, scripts, *flags):
+        """Runs pgbench at the source, and checks that none of its clients has failed."""
+        command = ["pgbench", "-n", "-h", "127.0.0.1", "-p", str(self.postgres.sql_port()), "-U", "postgres", "-c", "2", "--max-tries=10"]
+        for number, script in enumerate(scripts):
+            path = self.cluster.folder / f"{self.database}-{number}.sql"
+            path.write_text(script)
+            command += ["-f", str(path)]
+        command += ["-T", str(10 * PATIENCE_SECONDS), *flags, self.database]
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
+            try:
+                yield
+            finally:
+                process.terminate()
+            errors = process.stderr.read()
+        self.checks.holds("no statement of the load has failed", not errors, errors[-1000:])
+
+
+def shop(migration, options):
+    psql(migration.postgres, "shop", "-v", f"n={options.orders}", "-f", SHOP / "schema.sql")
+    head, *sections = re.split(r"^-- name: .*\n", (SHOP / "statements.sql").read_text(), flags=re.M)
+    writes = [head + text for text in sections if re.search(r"\b(INSERT|UPDATE|DELETE)\b", text)]
+    began = time.monotonic()
+    with contextlib.ExitStack() as command:
+        with migration.load(writes, "-D", f"n={options.orders}", "--rate", str(options.rate)):
+            process = command.enter_context(migration.started("--cut-over"))
+            wait_for("the cluster follows", PATIENCE_SECONDS, lambda: "Waiting until" in migration.log.read_text() or process.poll())
+            migration.checks.say(f"caught up after {time.monotonic() - began:.1f} s")
+            time.sleep(FOLLOW_SECONDS)
+            migration.checks.holds("there is no cut-over under load", "Cutting over" not in migration.log.read_text())
+        stopped = time.monotonic()
+        migration.ends("one command moves the shop", process, True, "accepts the whole schema", "All 8 tables are equal")
+    migration.checks.say(f"complete {time.monotonic() - stopped:.1f} s after the last write")
+    migration.check_result()
+    migration.check_same(
+        "triggers and identities go on",
+        ["UPDATE product SET price = 1 WHERE id = 1 RETURNING id", "SELECT max(id) FROM audit", "INSERT INTO orders (customer_id, total) VALUES (1, 1) RETURNING id"],
+    )
+
+
+def objects(migration, _):
+    migration.source(OBJECTS)
+    remarks = ["keyless", "public.deferred", "public.child", "it is unlogged", "Large objects (1)", "a_view"]
+    migration.run("the report names what is copied at the cut-over", ["--check"], True, *remarks)
+    left = psql(migration.cluster, "postgres", "-c", "SELECT datname FROM pg_database UNION ALL SELECT rolname FROM pg_roles")
+    migration.checks.holds("the report leaves nothing behind", "objects" not in left and "migrate" not in left)
+    migration.run("the cluster catches up", [], True, "has caught up")
+    migration.source(OBJECT_WRITES)
+    migration.run("the cut-over completes", ["--cut-over"], True, "tables are equal")
+    migration.check_result()
+    migration.check_same("the other objects are equal", OBJECT_QUERIES)
+    migration.run("another run changes nothing", ["--cut-over"], True, "is complete")
+    migration.run("a complete migration cannot be restarted", ["--restart"], False, "passed its cut-over")
+
+
+def mistakes(migration):
+    migration.source("CREATE EXTENSION file_fdw")
+    migration.run("there is nothing to abort yet", ["--abort"], False, "there is no migration")
+    migration.run("a refused statement stops the migration", [], False, "file_fdw", "nothing was changed")
+    migration.check_source_is_clean()
+    migration.run("--skip-refused goes on", ["--skip-refused"], True, "has caught up")
+    migration.source("ALTER TABLE account ADD note text; ALTER TABLE entry DROP CONSTRAINT entry_pkey")
+    migration.run("DDL at the source is noticed", [], False, "schema has changed")
+    migration.source("UPDATE entry SET amount = amount WHERE id = 1")
+    migration.target("ALTER TABLE account ADD note text; ALTER TABLE entry DROP CONSTRAINT entry_pkey")
+    migration.run("the same DDL in the cluster is accepted", ["--accept-schema-change"], True, "has caught up")
+    migration.target("INSERT INTO account VALUES (0, 0)")
+    migration.source("INSERT INTO account VALUES (0, 0, 'first')")
+    migration.run("a conflict names its row", ["--cut-over"], False, "(id)=(0)")
+    migration.target("DELETE FROM account WHERE id = 0; UPDATE account SET balance = 0.00 WHERE id = 7")
+    migration.run("a difference stops the cut-over", ["--cut-over"], False, "these tables differ", "public.account")
+    migration.run("--abort cleans up", ["--abort"], True, "aborted")
+    migration.check_source_is_clean()
+    migration.source("DROP EXTENSION file_fdw; ALTER TABLE entry ADD PRIMARY KEY (id)")
+
+
+def failures(migration, options):
+    migration.source("""
+        CREATE TABLE account (id int PRIMARY KEY, balance numeric); INSERT INTO account SELECT n, 0 FROM generate_series(1, 2000) n;
+        CREATE TABLE entry (id serial PRIMARY KEY, account int REFERENCES account, amount int); INSERT INTO entry (account) VALUES (1);
+        CREATE TABLE trail (account int)""")
+    mistakes(migration)
+    script = """\\set a random(1, 2000)
+        BEGIN; UPDATE account SET balance = balance + 1 WHERE id = :a; INSERT INTO entry (account, amount) VALUES (:a, 1);
+        UPDATE trail SET account = 0 WHERE account = :a; INSERT INTO trail VALUES (:a); COMMIT;"""
+    chance = random.Random(options.seed)
+
+    def killed_after(line, *flags):
+        """Kills the command shortly after it has printed `line`. It may also succeed before that, but not fail."""
+        with migration.started(*flags) as process:
+            wait_for(line, PATIENCE_SECONDS, lambda: line in migration.log.read_text() or process.poll() is not None, every=0.005)
+            time.sleep(chance.uniform(0, 0.3))
+            if process.poll():
+                migration.ends("a run after a kill", process, True)
+
+    with migration.load([script], "--rate", str(options.rate)):
+        for line in ["", "is aborted", "", "Loading the roles", "Creating the slot"]:
+            killed_after(line, "--restart")
+        for line in ["", "Creating the slot", "copying", "following"]:
+            killed_after(line)
+    for line in ["Cutting over", "Cutting over", "tables are equal", "tables are equal", ""]:
+        killed_after(line, "--cut-over")
+    migration.run("the migration completes after the kills", ["--cut-over"], True, "is complete")
+    migration.check_result()
+
+
+def main():
+    parts = {part.__name__: part for part in (shop, objects, failures)}
+    parser = argparse.ArgumentParser(prog="./dev compat migrate", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("parts", nargs="*", default=list(parts))
+    parser.add_argument("--orders", type=int, default=20_000, help="the size of the shop; at least 20,000")
+    parser.add_argument("--rate", type=int, default=200, help="transactions a second at the source")
+    parser.add_argument("--nodes", type=int, default=3)
+    parser.add_argument("--seed", type=int, default=1, help="for the times of the kills")
+    parser.add_argument("--postgres-bin", help="the folder of another PostgreSQL's programs")
+    options, checks = parser.parse_args(), Checks()
+    if unknown := set(options.parts) - set(parts):
+        parser.error(f"there is no part {unknown.pop()}")
+    with tempfile.TemporaryDirectory(prefix="flaredb-migrate-") as name:
+        folder = pathlib.Path(name)
+        folder.chmod(0o755)
+        postgres = Postgres(folder / "postgres", standbys=0)
+        postgres.bin = options.postgres_bin
+        with postgres, FlareDB(folder / "flaredb", pinned=False, count=options.nodes) as cluster:
+            postgres.sql("ALTER SYSTEM SET wal_level = logical")
+            postgres.crash()
+            for part in options.parts:
+                print(part, flush=True)
+                parts[part](Migration(postgres, cluster, checks, part), options)
+    checks.end()
+
+
+if __name__ == "__main__":
+    main()
