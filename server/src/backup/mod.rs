@@ -15,6 +15,7 @@
 //! nodes ([`RestorePoint`]).
 
 mod create;
+pub mod database;
 mod encryption;
 pub mod format;
 mod log_writer;

@@ -10,7 +10,8 @@ use proto::{
     Timestamp,
     wire::{
         ActivityRequest, ActivityResponse, BackupFile, BackupHold, BeginBackupRequest, BeginBackupResponse,
-        BeginRestoreRequest, BeginRestoreResponse, Done, ExportRequest, ExportResponse, GetBackupScheduleRequest, GetBackupScheduleResponse, RestoreRequest, SetBackupScheduleRequest,
+        BeginRestoreRequest, BeginRestoreResponse, Done, ExportRequest, ExportResponse, GetBackupScheduleRequest,
+        GetBackupScheduleResponse, RestoreRequest, SetBackupScheduleRequest,
     },
 };
 use tonic::{Request, Response, Status, async_trait};
@@ -90,5 +91,14 @@ impl Backup for Services {
         let RestoreRequest { ts, content } = request.into_inner();
         let finished = self.gateway()?.finish_restore(Timestamp(ts), &unpacked(content).await?).await;
         done(finished.inspect(|()| tracing::info!(backup = ts, "a restore has finished")))
+    }
+
+    type RestoreDatabaseStream = super::call_streams::Answers<proto::wire::RestoreDatabaseResponse>;
+
+    async fn restore_database(
+        &self,
+        request: Request<tonic::Streaming<proto::wire::RestoreDatabaseRequest>>,
+    ) -> Answer<Self::RestoreDatabaseStream> {
+        Ok(Response::new(super::restore_database::start(self.gateway()?, &self.tasks, request.into_inner())))
     }
 }

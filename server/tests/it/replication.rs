@@ -98,7 +98,10 @@ async fn a_replication_connection_needs_the_privilege() {
     }
     let mut bob = port.session_with(&[("user", "bob"), ("database", "postgres"), ("replication", "database")]).await;
     bob.run("CREATE_REPLICATION_SLOT s LOGICAL pgoutput").await;
-    assert_eq!(value(&mut session, "SELECT backend_type FROM pg_stat_activity WHERE usename = 'bob'").await, "walsender");
+    assert_eq!(
+        value(&mut session, "SELECT backend_type FROM pg_stat_activity WHERE usename = 'bob'").await,
+        "walsender"
+    );
     assert_eq!(error(&mut session, "IDENTIFY_SYSTEM").await, "42601");
 }
 

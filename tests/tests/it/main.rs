@@ -30,6 +30,7 @@ mod recovery;
 mod refusals;
 mod regions;
 mod replication;
+mod restore_database;
 mod security;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod sessions;

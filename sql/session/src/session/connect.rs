@@ -74,7 +74,8 @@ impl Gateway {
             ("role", &role.name, role.connection_limit, of_role),
             ("database", name, current.roles().database_limit(id), of_database),
         ] {
-            if !role.superuser && !startup.is_replication && usize::try_from(limit).is_ok_and(|limit| sessions > limit) {
+            if !role.superuser && !startup.is_replication && usize::try_from(limit).is_ok_and(|limit| sessions > limit)
+            {
                 return Err(SqlError::new(
                     SqlState::TOO_MANY_CONNECTIONS,
                     format!("too many connections for {kind} \"{name}\""),

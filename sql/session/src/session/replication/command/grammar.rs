@@ -262,7 +262,8 @@ impl<'a> Parser<'a> {
     }
 
     fn take_while(&mut self, belongs: impl Fn(char) -> bool) -> &'a str {
-        let (taken, rest) = self.rest.split_at(self.rest.find(|letter: char| !belongs(letter)).unwrap_or(self.rest.len()));
+        let (taken, rest) =
+            self.rest.split_at(self.rest.find(|letter: char| !belongs(letter)).unwrap_or(self.rest.len()));
         self.rest = rest;
         taken
     }
