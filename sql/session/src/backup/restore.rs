@@ -6,10 +6,8 @@
 use bytes::Bytes;
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
-    object,
     role::LAST_SYSTEM_OID,
     store::{self, CATALOG_VERSION, NEXT_ID, RESTORED, RESTORING, counter, set_counter},
-    subscription,
 };
 use kv::{CommitOptions, CommitTsFloor, SortedRun, Txn};
 use proto::{
@@ -17,7 +15,7 @@ use proto::{
     keyspace::{FIRST_USER_TABLE, NAMESPACES_KEYSPACE, keyspace_range},
 };
 
-use super::{catalog_ranges, catalog_rows, data_ranges, live_keys::system_table, schedule};
+use super::{catalog_ranges, catalog_rows, data_ranges, schedule};
 use crate::gateway::{Gateway, split};
 
 /// Maximum number of ids that PD allocates in one request.
@@ -64,16 +62,6 @@ async fn is_new(txn: &Txn) -> SqlResult<bool> {
         && !catalog_rows(txn).await?.iter().any(|(key, _)| namespaces.contains(key)))
 }
 
-/// Returns a catalog record as it is restored. Subscriptions are disabled, because the original cluster may still use
-/// their slots.
-fn restored_record(key: &[u8], value: &[u8]) -> SqlResult<Bytes> {
-    let object = (system_table(key) == Some(store::OBJECTS)).then(|| object::decode(value)).transpose()?;
-    Ok(match object.filter(|object| object.subscription().is_some()) {
-        Some(object) => object::encode(&subscription::disabled(&object)),
-        None => Bytes::copy_from_slice(value),
-    })
-}
-
 impl Gateway {
     /// Begins or resumes the restore of a backup. Returns `false` if that restore has already finished. Fails with
     /// 55000 if the cluster is not new.
@@ -89,7 +77,9 @@ impl Gateway {
             }
             // The change log would miss the rows that the restore loads.
             Stage::NotBegun if schedule::read(&txn).await?.is_some() => {
-                return Err(refused("the cluster has a backup schedule: remove it, and set it again after the restore"));
+                return Err(refused(
+                    "the cluster has a backup schedule: remove it, and set it again after the restore",
+                ));
             }
             Stage::NotBegun => {
                 set_counter(&txn, RESTORED, backup.0)?;
@@ -141,7 +131,7 @@ impl Gateway {
             if !ranges.iter().any(|range| range.contains(key)) {
                 return Err(misplaced());
             }
-            txn.put(key.to_vec(), restored_record(key, value)?)?;
+            txn.put(key.to_vec(), value.to_vec())?;
             txn.make_room().await?;
         }
         // A catalog that this build cannot read must not be committed.
