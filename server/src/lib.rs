@@ -41,6 +41,7 @@ pub mod metrics;
 pub mod pgwire;
 pub mod preauth_limit;
 pub mod process;
+pub mod replication_status;
 pub mod rpc;
 pub mod subscriber;
 pub mod telemetry;

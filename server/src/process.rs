@@ -223,12 +223,16 @@ impl Server {
         }
         let settings = &self.settings;
         gateway.set_client_access(session::ClientAccess {
+            cluster: self.node.cluster().unwrap_or_default(),
             port: settings.sql_listen.port(),
             has_tls: settings.security.sql_tls.is_some(),
             max_connections: settings.max_connections,
             reserved_connections: reserved_connections(settings),
             trusts_until_password: settings.security.insecure,
         });
+        let (address, tls) = (settings.advertise.clone(), self.tls.clone());
+        let backups = crate::backup::Scheduler { gateway: Arc::downgrade(&gateway), address, tls };
+        backups.start(self.stopping.subscribe()).context("starting the thread for scheduled backups")?;
         if !settings.security.insecure && gateway.awaits_first_password() {
             self.explain_first_password();
         }

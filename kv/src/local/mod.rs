@@ -30,7 +30,7 @@ use proto::{
     },
 };
 use raftstore::{
-    Instant, MonotonicClock, ProposeError, RegionSnapshot, ReplicaStatus, Target,
+    Instant, MonotonicClock, ProposeError, RegionSnapshot, ReplicaStatus, ReplicaView, Target,
     engine::{Cf, Engine, EngineError, Observer, Snapshot, SortedRecords, WriteBatch, WriteOp, memory::MemoryEngine},
 };
 
@@ -237,6 +237,19 @@ impl RegionStore for LocalStore {
     async fn look(&self) -> (Vec<ReplicaStatus>, Arc<dyn Snapshot>) {
         (Vec::new(), self.engine.snapshot())
     }
+
+    // There are no Raft replicas, so the change feed reads region by region.
+    fn replica_views(&self) -> Vec<Arc<ReplicaView>> {
+        Vec::new()
+    }
+
+    fn replica_view(&self, _region: RegionId) -> Option<Arc<ReplicaView>> {
+        None
+    }
+
+    fn engine_snapshot(&self) -> Arc<dyn Snapshot> {
+        self.engine.snapshot()
+    }
 }
 
 struct LocalRpc {
@@ -318,6 +331,7 @@ pub struct LocalPd {
     acknowledged: tokio::sync::Notify,
     deadlocks: Mutex<Detector>,
     safe_point: AtomicU64,
+    services: Mutex<BTreeMap<String, proto::wire::ServiceSafePoint>>,
 }
 
 #[derive(Default)]
@@ -339,6 +353,7 @@ impl LocalPd {
             acknowledged: tokio::sync::Notify::new(),
             deadlocks: Mutex::default(),
             safe_point: AtomicU64::new(0),
+            services: Mutex::default(),
         }
     }
 
@@ -448,6 +463,32 @@ impl Pd for LocalPd {
         Ok(SafePointGrant { refuse_below, collect_below: 0, lease_ms: LEASE_MS })
     }
 
+    async fn service_safe_points(
+        &self,
+        request: proto::wire::ServiceSafePointsRequest,
+    ) -> Result<proto::wire::ServiceSafePointsResponse, PdError> {
+        use proto::wire::{ServiceSafePoint, service_safe_points_request::Change};
+        let (now_ms, safe_point) = (self.now().physical_ms(), self.safe_point.load(Ordering::SeqCst));
+        let (mut services, mut answer) = (self.services.lock(), proto::wire::ServiceSafePointsResponse::default());
+        services.retain(|_, point| point.expires_ms > now_ms);
+        match request.change {
+            None => answer.points = services.values().cloned().collect(),
+            Some(Change::Set(claim)) if claim.ts < safe_point => answer.obstacle = Some(safe_point),
+            Some(Change::Set(claim)) => {
+                let expires_ms = now_ms.saturating_add(claim.ttl_ms);
+                let point = ServiceSafePoint { service: claim.service.clone(), ts: claim.ts, expires_ms };
+                services.insert(claim.service, point);
+            }
+            Some(Change::Remove(service)) => {
+                services.remove(&service);
+            }
+            Some(Change::DeleteDroppedUntil(until)) => {
+                answer.obstacle = services.values().map(|point| point.ts).filter(|ts| *ts < until).min();
+            }
+        }
+        Ok(answer)
+    }
+
     async fn gateway_alive(&self, gateway: u64) -> Result<bool, PdError> {
         let now = self.now();
         Ok(self.catalog.lock().gateways.get(&gateway).is_some_and(|(_, expires)| *expires > now))
@@ -478,6 +519,8 @@ impl Pd for LocalPd {
 mod cached_reads;
 #[cfg(test)]
 mod chaos;
+#[cfg(test)]
+mod feed;
 #[cfg(test)]
 mod order;
 #[cfg(test)]

@@ -40,10 +40,13 @@ enum Command {
     Ctl(CtlOptions),
     /// Creates certificates for nodes, administrators and clients.
     Cert(cert::CertOptions),
-    /// Backs up the whole cluster at one timestamp, while clients go on writing.
+    /// Backs up the whole cluster while clients go on writing, now or on a schedule.
     Backup(backup::BackupOptions),
-    /// Restores a backup into a new cluster of any size. May be repeated after a failure.
+    /// Restores a backup or a point in time into a new cluster, or one database into a running cluster.
     Restore(backup::RestoreOptions),
+    /// Moves a database from PostgreSQL into a cluster, while its application goes on writing. May be repeated after a
+    /// failure.
+    Migrate(tools::migrate::MigrateOptions),
     /// Runs a test workload against a database, and checks the recorded transactions for anomalies.
     Workload(WorkloadOptions),
     /// Collects diagnostics for a bug report.
@@ -65,6 +68,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Cert(options) => cert::run(options),
         Command::Backup(options) => remote::print(backup::run(options)),
         Command::Restore(options) => remote::print(backup::restore(options)),
+        Command::Migrate(options) => tools::migrate::run(options),
         Command::Workload(options) => workload::run(options),
     }
 }
@@ -96,7 +100,10 @@ mod tests {
             "flaredb ctl --endpoint h:1 store list",
             "flaredb ctl --endpoint h:1 pd leader",
             "flaredb ctl cluster finalize-upgrade",
+            "flaredb backup schedule set --to s3://b/p --every 6h --keep 14days --key-file k --endpoint h:1",
+            "flaredb restore --from d --to-time -10min --database shop --as shop_before",
             "flaredb debug bundle --endpoint h:1 --out f",
+            "flaredb migrate --from postgresql://h/shop --to h:1 --cut-over --quiet-seconds 5",
             "flaredb generate completions bash",
             "flaredb generate man --out d",
             "flaredb workload init bank --dsn h:1,i:1 --dsn host=h",

@@ -33,6 +33,12 @@ impl TableDescriptor {
         self.annotation(AnnotationKind::ReplicaIdentity, WHOLE) == Some("f")
     }
 
+    /// Returns `pg_class.relreplident`: `d` (default), `n` (nothing), `f` (full) or `i` (index).
+    pub fn replica_identity_letter(&self) -> &str {
+        self.annotation(AnnotationKind::ReplicaIdentity, WHOLE)
+            .map_or("d", |own| if own.len() == 1 { own } else { "i" })
+    }
+
     /// Returns the oid of the index that identifies rows to subscribers, and the positions of its key columns.
     pub fn replica_identity_index(&self) -> Option<(u32, Vec<usize>)> {
         let primary = self.primary_key.as_ref().map(|_| (oids::primary_index(self), self.key.clone()));
@@ -84,6 +90,11 @@ impl CatalogSnapshot {
         let topmost = std::iter::successors(Some(table), |own| self.partitioned(own.id)).filter(is_member).last()?;
         let published_as = if parameters.via_root { topmost } else { table };
         Some(PublicationMembership { published_as, listed: self.listed_table(id, published_as.id) })
+    }
+
+    /// Returns true if some publication includes the table with this id.
+    pub fn publishes(&self, table: u32) -> bool {
+        self.publications().any(|(publication, _)| self.inclusion(publication, table).is_some())
     }
 
     /// Returns the tables under whose names a publication publishes changes, each with the column list and row filter

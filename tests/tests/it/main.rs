@@ -24,13 +24,17 @@ mod overload;
 mod placement;
 mod placement_rules;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
+mod point_in_time;
 mod public_kv;
 mod recovery;
 mod refusals;
 mod regions;
+mod replication;
+mod restore_database;
 mod security;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod sessions;
+mod slots;
 mod stale_reads;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod survival;

@@ -18,7 +18,7 @@
 //!   table 15 statistics     storage id u32     → counts, a sample        see `table::statistics`
 //!   table 16 journal        slot u32           → a version's records     see `journal`
 //!   table 17 decoding notes                                              see `decoding_notes`
-//!   table 18 slots                                                       see `session::replication::slots`
+//!   table 18 slots                                                       see `session::replication_slots`
 //!   table 19 origins, table 20 subscriptions' state                      see `session::subscription`
 //!   table 21 backup schedule                                             see `session::backup`
 //! ```
@@ -29,6 +29,7 @@
 
 pub mod garbage;
 pub mod journal;
+pub mod past;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kv::{Client, CommitOptions, CommitTsFloor, OnLocked, RowLock, RowLockMode, Txn};
@@ -79,7 +80,7 @@ pub const REPLICATION_ORIGINS: u32 = 19;
 pub const SUBSCRIPTION_STATE: u32 = 20;
 /// The id of the internal table that stores the backup schedule's state.
 pub const BACKUP_SCHEDULE: u32 = 21;
-/// The system tables that a backup includes. The others are specific to one cluster or can be rebuilt.
+/// The system tables in a backup's catalog. [`STATISTICS`] is backed up like rows; the others belong to one cluster.
 pub const BACKED_UP: [u32; 8] = [DESCRIPTORS, NAMES, COUNTERS, SEQUENCES, SEQUENCE_VALUES, OBJECTS, ROLES, PROTECTIONS];
 
 /// The id of the stored counter that holds the catalog version.
@@ -341,6 +342,11 @@ async fn newest(txn: &Txn, known: &Sequence) -> SqlResult<Sequence> {
         None if !known.published => Ok(Sequence::clone(known)),
         None => Err(SqlError::undefined_table(&known.name)),
     }
+}
+
+/// Returns the key under which a sequence's state is stored. The key is absent until the sequence is first used.
+pub fn sequence_value_key(sequence: &crate::SequenceDescriptor) -> Bytes {
+    id_key(SEQUENCE_VALUES, sequence.value_id)
 }
 
 /// Returns the stored state of a sequence, in which all reserved values count as used. To count only the values that

@@ -167,6 +167,11 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (super::catalog_keys::OID, Implementation::Set(|_| Ok(super::catalog_keys::rows()))),
     (3082, Implementation::Set(|_| Ok(extensions::available()))),
     (nested_domains::CHECK_FUNCTION, Implementation::Called(nested_domains::check)),
+    // `pg_logical_slot_get_changes`, `pg_logical_slot_peek_changes` and their binary forms.
+    (3782, Implementation::SessionRecords),
+    (3783, Implementation::SessionRecords),
+    (3784, Implementation::SessionRecords),
+    (3785, Implementation::SessionRecords),
     (3035, Implementation::SessionSet(super::host::listening_channels)),
     // `pg_jit_available` and `pg_current_logfile`: FlareDB compiles no expressions, and logs to standard error.
     (315, Implementation::Called(|_, _| Ok(Value::Bool(false)))),
@@ -228,6 +233,12 @@ fn replacement(function: u32) -> Option<Implementation> {
             (bivariate::AGGREGATES.contains(&function) || bivariate::has_state(function))
                 .then_some(Implementation::Regression)
         })
+        .or_else(|| {
+            record_functions::SLOT_FUNCTIONS
+                .iter()
+                .find(|own| own.0 == function)
+                .map(|_| Implementation::SessionRecords)
+        })
         .or_else(|| sizes::estimate(function).map(Implementation::Sized))
         .or_else(|| {
             (regex_locale::takes_pattern(function) || regex_locale::takes_path(function))
@@ -279,9 +290,11 @@ pub const SESSIONS: &[&str] = &[
     "pg_conf_load_time",
     "pg_conversion_is_visible",
     "pg_current_snapshot",
+    "pg_current_wal_*",
     "pg_current_xact_id*",
     "pg_database_size",
     "pg_describe_object",
+    "pg_drop_replication_slot",
     "pg_event_trigger_table_rewrite_*",
     "pg_export_snapshot",
     "pg_filenode_relation",
@@ -304,6 +317,7 @@ pub const SESSIONS: &[&str] = &[
     "pg_indexes_size",
     "pg_is_in_recovery",
     "pg_is_other_temp_schema",
+    "pg_logical_emit_message",
     "pg_my_temp_schema",
     "pg_notify",
     "pg_opclass_is_visible",
@@ -318,6 +332,7 @@ pub const SESSIONS: &[&str] = &[
     "pg_stat_get_*",
     "pg_stat_have_stats",
     "pg_stat_reset",
+    "pg_stat_reset_replication_slot",
     "pg_stat_reset_shared",
     "pg_stat_reset_single_*",
     "pg_stat_reset_subscription_stats",
@@ -364,7 +379,7 @@ pub(crate) fn register() {
         for row in Vec::from_iter(replaced.filter_map(builtin::proc_by_oid)) {
             // Does the rupg library have its own implementation of this function? If so, the analyser may resolve calls
             // to that one, and FlareDB redirects them afterwards. If not, name lookup must find FlareDB's version.
-            let is_known = (rupg_func::kernel(row.oid).is_some() && row.oid != record_functions::PUBLICATION_TABLES)
+            let is_known = rupg_func::kernel(row.oid).is_some()
                 || matches!(
                     replacement(row.oid),
                     Some(Implementation::Sized(_) | Implementation::Regex | Implementation::Regression)
@@ -379,8 +394,12 @@ pub(crate) fn register() {
                         | Implementation::Regex
                 )
             ) || regex_locale::takes_pattern(row.oid);
-            let (name, namespace) =
-                if is_known && (!differs || row.retset) { ("", row.namespace) } else { (row.name, NAMESPACE) };
+            let (name, namespace) = match row.oid {
+                // The rupg library's form is variadic. In the same schema, a form without VARIADIC takes precedence.
+                record_functions::PUBLICATION_TABLES => (row.name, row.namespace),
+                _ if is_known && (!differs || row.retset) => ("", row.namespace),
+                _ => (row.name, NAMESPACE),
+            };
             builtin::add_system_proc(ProcRow {
                 oid: row.oid + OWN_FUNCTIONS,
                 lang: HANDED_OUT,

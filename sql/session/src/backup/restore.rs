@@ -1,6 +1,6 @@
 //! Restore into a new cluster. Tables keep their ids, so rows are loaded under the keys that they had.
 //!
-//! Two catalog counters record the state of a restore. `RESTORED` holds the backup's timestamp. `NEXT_ID`, the counter
+//! Two catalog counters record the state of a restore. `RESTORED` holds the restored time. `NEXT_ID`, the counter
 //! for object ids, holds the special value `RESTORING` until the restore ends, so that no object can be created.
 
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use proto::{
     keyspace::{FIRST_USER_TABLE, NAMESPACES_KEYSPACE, keyspace_range},
 };
 
-use super::{catalog_ranges, catalog_rows, data_ranges};
+use super::{catalog_ranges, catalog_rows, data_ranges, schedule};
 use crate::gateway::{Gateway, split};
 
 /// Maximum number of ids that PD allocates in one request.
@@ -40,7 +40,8 @@ async fn stage(txn: &Txn, backup: Timestamp) -> SqlResult<Stage> {
     match counter(txn, RESTORED).await? {
         None => Ok(Stage::NotBegun),
         Some(other) if other != backup.0 => {
-            Err(refused(&format!("the cluster has received another backup, {other}: restore into a new cluster")))
+            let earlier = format!("the cluster has received another restore (--to-time {})", Timestamp(other));
+            Err(refused(&format!("{earlier}: repeat that one, or restore into a new cluster")))
         }
         Some(_) if counter(txn, NEXT_ID).await? == Some(RESTORING) => Ok(Stage::Loading),
         Some(_) => Ok(Stage::Finished),
@@ -72,6 +73,12 @@ impl Gateway {
             Stage::NotBegun if !is_new(&txn).await? => {
                 return Err(refused(
                     "the cluster has or had tables, roles or other objects: restore into a new cluster",
+                ));
+            }
+            // The change log would miss the rows that the restore loads.
+            Stage::NotBegun if schedule::read(&txn).await?.is_some() => {
+                return Err(refused(
+                    "the cluster has a backup schedule: remove it, and set it again after the restore",
                 ));
             }
             Stage::NotBegun => {

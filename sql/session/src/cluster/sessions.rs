@@ -116,7 +116,7 @@ pub(super) fn activity(
             ("wait_event", wait_event.map_or(Datum::Null, |(_, event)| text(event))),
             ("state", state(session)),
             ("query", query(session)),
-            ("backend_type", text("client backend")),
+            ("backend_type", text(if session.is_walsender { "walsender" } else { "client backend" })),
         ];
         let hidden = [("query", text("<insufficient privilege>"))];
         rows.push(&[&public[..], if sees(catalog, session) { &private } else { &hidden }].concat());
@@ -124,7 +124,7 @@ pub(super) fn activity(
 }
 
 /// Returns whether the current user may see a session's activity.
-fn sees(catalog: &CatalogSnapshot, session: &SessionStatus) -> bool {
+pub(super) fn sees(catalog: &CatalogSnapshot, session: &SessionStatus) -> bool {
     let role = catalog.roles().named(&session.user).map(|role| role.oid);
     role.into_iter().chain([READ_ALL_STATS]).any(|role| catalog.acts_as(catalog.user(), role))
 }

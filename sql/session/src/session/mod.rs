@@ -29,6 +29,7 @@
 //! | `integrity` | `flaredb.check_table` |
 //! | `copy` | COPY |
 //! | `staging` | bulk loads of COPY and INSERT … SELECT |
+//! | `recording` | what logical decoding must learn of a transaction besides its row writes |
 //! | `as_of` | AS OF SYSTEM TIME |
 //! | `table_locks` | LOCK TABLE, and waiting for tables |
 //! | `tables_in_use` | refusing DDL on tables that the transaction's cursors or deferred checks use |
@@ -55,6 +56,7 @@ mod create_as;
 mod cumulative_statistics;
 mod current_of;
 mod cursor;
+mod database_copy;
 mod dry_run;
 mod evaluator;
 mod event_triggers;
@@ -79,7 +81,9 @@ mod query;
 mod query_portal;
 mod read_ahead;
 mod record_functions;
+mod recording;
 mod regions;
+pub mod replication;
 mod revalidate;
 mod run;
 mod savepoint;

@@ -10,7 +10,7 @@
 //!
 //! The planner evaluates conditions on the sample, so it can also estimate patterns and correlated columns
 //! (`planner::cost`). Statistics change plans, never results. They are written outside of the session's transaction,
-//! and are not part of the catalog or of a backup.
+//! and are not part of the catalog.
 //!
 //! A gateway (SQL node) analyses a table automatically when its own sessions have changed enough rows, or when the
 //! planner finds no statistics for it. Until then, the row count is extrapolated from the rows that its sessions have
@@ -454,6 +454,11 @@ impl Statistics {
         txn.put(statistics_key(SUMMARIES, new.storage_id), record::versioned(&summary))?;
         txn.put(statistics_key(SAMPLES, new.storage_id), sample.bytes().clone())?;
         column::commit(&txn).await
+    }
+
+    /// Draws a sample of a table's committed rows, in the form in which it is stored.
+    pub async fn draw_sample(&self, table: &Table) -> SqlResult<SortedRun> {
+        Ok(self.draw(std::slice::from_ref(table), None).await?.finish(table)?.1)
     }
 
     /// Draws one sample from the rows of all `tables`.

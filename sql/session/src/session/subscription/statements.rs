@@ -61,7 +61,7 @@ impl Session {
         let creates_slot =
             matches!(&statement.action, SubscriptionAction::Create { options, .. } if options.create_slot != Some(false));
         if creates_slot {
-            self.check_top_level("CREATE SUBSCRIPTION ... WITH (create_slot = true)", single)?;
+            self.check_outside_block("CREATE SUBSCRIPTION ... WITH (create_slot = true)", single)?;
         }
         self.rebase();
         let object = match (changed(&self.snapshot(), statement), &statement.action) {
@@ -91,7 +91,7 @@ impl Session {
 
     /// Fails with 25001 in a transaction block or a function, where the publisher's part of `command` could not be
     /// rolled back.
-    fn check_top_level(&self, command: &str, single: bool) -> SqlResult<()> {
+    fn check_outside_block(&self, command: &str, single: bool) -> SqlResult<()> {
         let why = match single {
             false if self.in_block() || self.in_implicit_block() => "cannot run inside a transaction block",
             false if !self.transaction.active_queries.is_empty() => "cannot be executed from a function",
@@ -111,11 +111,11 @@ impl Session {
             SubscriptionAction::Create { .. } | SubscriptionAction::SetConnection(_) => {
                 self.gateway.config().publishers.iter().try_for_each(|connector| connector.check(&own.connection))
             }
-            SubscriptionAction::Refresh(_) => self.check_top_level("ALTER SUBSCRIPTION ... REFRESH", single),
+            SubscriptionAction::Refresh(_) => self.check_outside_block("ALTER SUBSCRIPTION ... REFRESH", single),
             SubscriptionAction::ChangePublications(..) if statement.fetches_tables().is_some() => {
-                self.check_top_level("ALTER SUBSCRIPTION with refresh", single)
+                self.check_outside_block("ALTER SUBSCRIPTION with refresh", single)
             }
-            SubscriptionAction::Drop { .. } if own.slot_name.is_some() => self.check_top_level("DROP SUBSCRIPTION", single),
+            SubscriptionAction::Drop { .. } if own.slot_name.is_some() => self.check_outside_block("DROP SUBSCRIPTION", single),
             SubscriptionAction::Skip(_) if !self.snapshot().is_superuser() => {
                 Err(denied("must be superuser to skip transaction"))
             }
