@@ -163,10 +163,8 @@ def shop(migration, options):
         migration.ends("one command moves the shop", process, True, "accepts the whole schema", "All 8 tables are equal")
     migration.checks.say(f"complete {time.monotonic() - stopped:.1f} s after the last write")
     migration.check_result()
-    migration.check_same(
-        "triggers and identities go on",
-        ["UPDATE product SET price = 1 WHERE id = 1 RETURNING id", "SELECT max(id) FROM audit", "INSERT INTO orders (customer_id, total) VALUES (1, 1) RETURNING id"],
-    )
+    audited = "UPDATE product SET price = 1 WHERE id = 1; SELECT max(id) FROM audit"
+    migration.check_same("triggers and identities go on", [audited, "INSERT INTO orders (customer_id, total) VALUES (1, 1) RETURNING id"])
 
 
 def objects(migration, _):

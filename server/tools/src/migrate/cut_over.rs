@@ -1,7 +1,7 @@
 //! The cut-over: copies what the subscription does not carry, and compares all tables.
 //!
-//! It takes no lock at the source, so it cannot stop a late write. It notices one instead. The subscription is disabled,
-//! so every change of a published table stays in the slot. The other tables are read once more at the end.
+//! It takes no lock at the source, so it cannot stop a late write. It notices one instead: with the subscription
+//! disabled, every change of a published table stays in the slot. The other tables are read once more at the end.
 
 use std::pin::pin;
 

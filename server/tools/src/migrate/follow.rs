@@ -179,8 +179,8 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Pauses, then looks at both sides once. Fails if the migration cannot go on. Returns whether the cluster has caught
-    /// up.
+    /// Pauses, then looks at both sides once. Fails if the migration cannot go on. Returns whether the cluster has
+    /// caught up.
     async fn poll(&mut self) -> anyhow::Result<bool> {
         SystemClock.sleep(POLL_PAUSE).await;
         if SystemClock.now() >= self.next_dump {

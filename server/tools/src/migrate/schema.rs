@@ -53,7 +53,8 @@ const PROPERTIES: &str = "
     WITH d AS (SELECT * FROM pg_database WHERE datname = current_database())
     SELECT statement FROM (
         SELECT 1, format('ALTER DATABASE %I OWNER TO %I', $1::text, pg_get_userbyid(datdba)) FROM d
-        UNION ALL SELECT 2, format('ALTER DATABASE %I CONNECTION LIMIT %s', $1, datconnlimit) FROM d WHERE datconnlimit >= 0
+        UNION ALL SELECT 2, format('ALTER DATABASE %I CONNECTION LIMIT %s', $1, datconnlimit)
+            FROM d WHERE datconnlimit >= 0
         UNION ALL SELECT 3, format('COMMENT ON DATABASE %I IS %L', $1, description)
             FROM d JOIN pg_shdescription ON objoid = d.oid AND classoid = 'pg_database'::regclass
         UNION ALL SELECT 4, format('REVOKE ALL ON DATABASE %I FROM PUBLIC', $1) FROM d WHERE datacl IS NOT NULL
@@ -66,13 +67,15 @@ const PROPERTIES: &str = "
 /// Selects the [`Postponed`] objects: the statement that removes one, or NULL, and the statements that bring it back.
 /// The rows are in the order of the latter. `{USER}` stands for the condition on the schema `n`.
 const POSTPONED: &str = "
-    WITH modes (letter, clause) AS (VALUES ('O', 'ENABLE'), ('D', 'DISABLE'), ('A', 'ENABLE ALWAYS'), ('R', 'ENABLE REPLICA')),
+    WITH modes (letter, clause) AS (
+        VALUES ('O', 'ENABLE'), ('D', 'DISABLE'), ('A', 'ENABLE ALWAYS'), ('R', 'ENABLE REPLICA')),
     triggers AS (
         SELECT t.*, t.tgrelid::regclass AS own FROM pg_trigger t JOIN pg_class c ON c.oid = tgrelid
         JOIN pg_namespace n ON n.oid = relnamespace WHERE {USER} AND relkind IN ('r', 'p')
         AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.oid = tgconstraint AND contype <> 't')),
     checks AS (
-        SELECT k.*, CASE conrelid WHEN 0 THEN 'DOMAIN ' || contypid::regtype ELSE 'TABLE ' || conrelid::regclass END AS own,
+        SELECT k.*,
+               CASE conrelid WHEN 0 THEN 'DOMAIN ' || contypid::regtype ELSE 'TABLE ' || conrelid::regclass END AS own,
                CASE conrelid WHEN 0 THEN 'DOMAIN ' || contypid::regtype ELSE conrelid::regclass::text END AS commented
         FROM pg_constraint k JOIN pg_namespace n ON n.oid = connamespace
         WHERE {USER} AND contype = 'c' AND NOT convalidated AND coninhcount = 0)
@@ -96,7 +99,8 @@ const POSTPONED: &str = "
 const DROPS: &str = "
     SELECT statement FROM (
         SELECT 1, format('DROP EVENT TRIGGER %I', evtname) FROM pg_event_trigger
-        UNION ALL SELECT 2, format('DROP EXTENSION IF EXISTS %I CASCADE', extname) FROM pg_extension WHERE extname <> 'plpgsql'
+        UNION ALL SELECT 2, format('DROP EXTENSION IF EXISTS %I CASCADE', extname)
+            FROM pg_extension WHERE extname <> 'plpgsql'
         UNION ALL SELECT 3, format('DROP SCHEMA %I CASCADE', nspname) FROM pg_namespace n WHERE {USER}
     ) AS steps (step, statement) ORDER BY step";
 

@@ -80,8 +80,8 @@ fn token_length(text: &str) -> usize {
 /// Returns the statements of a script, without the comments between them and without psql's own commands.
 pub(super) fn split(script: &str) -> Vec<Statement> {
     let (mut statements, mut start, mut at) = (Vec::new(), None, 0);
-    // A semicolon ends no statement within parentheses or within a body BEGIN ATOMIC … END. pg_dump writes keywords in
-    // upper case, and quotes the names that have such letters.
+    // A semicolon ends no statement within parentheses or within a body BEGIN ATOMIC … END. pg_dump writes keywords
+    // in upper case, and quotes the names that have such letters.
     let (mut parentheses, mut blocks, mut previous) = (0_usize, 0_usize, "");
     while at < script.len() {
         let token = &script[at..at + token_length(&script[at..])];

@@ -25,7 +25,8 @@ const CONNECT_SECONDS: &str = "10";
 const SESSION_SETTINGS: &str = "
     SET search_path = ''; SET DateStyle = ISO; SET IntervalStyle = postgres; SET TimeZone = UTC;
     SET extra_float_digits = 3; SET bytea_output = hex; SET lc_monetary = 'C'; SET standard_conforming_strings = on;
-    SET row_security = off; SET default_transaction_read_only = off; SET default_transaction_isolation = 'read committed';
+    SET row_security = off; SET default_transaction_read_only = off;
+    SET default_transaction_isolation = 'read committed';
     SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN ('statement_timeout', 'lock_timeout',
         'transaction_timeout', 'idle_session_timeout', 'idle_in_transaction_session_timeout')";
 

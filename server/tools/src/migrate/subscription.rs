@@ -84,7 +84,7 @@ impl<'a> Subscription<'a> {
         tables::relations(&self.source.client, &condition).await
     }
 
-    /// Takes the tables that have lost their replica identity out of the publication, so that they can be updated again.
+    /// Takes the tables that have lost their replica identity out of the publication, so that they can be updated.
     pub async fn withdraw_unfit_tables(&self) -> anyhow::Result<()> {
         let (all, published) = (tables::of_source(self.source).await?, self.published_tables().await?);
         let unfit = all.iter().filter(|table| table.obstacle.is_some() && published.contains(&table.name));

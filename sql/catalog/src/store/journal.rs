@@ -27,8 +27,8 @@ const SLOTS: u64 = 128;
 /// The maximum size of one entry in the journal of catalog changes, in bytes. After a larger change, SQL nodes reload
 /// the whole catalog.
 const MAX_ENTRY_BYTES: usize = 256 << 10;
-/// The system tables that hold the catalog's records, in the order of loading. Objects precede tables, because a table's
-/// expressions may call functions.
+/// The system tables that hold the catalog's records, in the order of loading. Objects precede tables, because a
+/// table's expressions may call functions.
 const RECORD_TABLES: [u32; 5] = [OBJECTS, DESCRIPTORS, SEQUENCES, ROLES, PROTECTIONS];
 
 /// The key of a record, and its new bytes. `None`: the record is deleted.

@@ -104,15 +104,20 @@ struct DatabaseCopy<'a> {
     roles: RoleMapping<'a>,
 }
 
-/// Copies `original`, whose keys and values `records` has, into the database `new`. `pending` has created that database,
-/// and `txn` will commit it. Returns the names of the roles that the copy needs and that it had to create.
+/// Copies `original`, whose keys and values `records` has, into the database `new`. `pending` has created that
+/// database, and `txn` will commit it. Returns the names of the roles that the copy needs and that it had to create.
+///
+/// Temporary objects are left out. So are subscriptions, whose copies would compete for the publisher's slot.
 pub async fn copy(
     (gateway, backend, txn): (&Gateway, &Backend, &Txn),
     pending: &mut PendingDdl,
     (original, records): (Original<'_>, &mut dyn RecordSource),
     new: &Database,
 ) -> SqlResult<Vec<String>> {
-    let (old, mut copy) = (original.all.of_database(original.database.id), pending.catalog.of_database(new.id));
+    let (mut old, mut copy) = (original.all.of_database(original.database.id), pending.catalog.of_database(new.id));
+    for id in Vec::from_iter(old.of_kind(ObjectKind::Subscription).map(|subscription| subscription.id)) {
+        old.remove_object(id);
+    }
     copy.private = true;
     old.tables().try_for_each(|table| table.check_collator_versions())?;
     let ids = Arc::new(Renumbering::new(gateway, &old).await?);
@@ -155,7 +160,8 @@ impl DatabaseCopy<'_> {
                 ..Protection::clone(&self.pending.catalog.protection(&own))
             },
         };
-        let of_objects = Vec::from_iter(all.protections().range((database.id, 0)..=(database.id, u32::MAX)));
+        let mut of_objects = Vec::from_iter(all.protections().range((database.id, 0)..=(database.id, u32::MAX)));
+        of_objects.retain(|((_, oid), _)| pg::oids::object_of(*oid).is_none_or(|id| self.old.has(id)));
         let missing = self
             .roles
             .missing(|role| of_database.mentions(role) || of_objects.iter().any(|(_, known)| known.mentions(role)));
