@@ -4,7 +4,7 @@ mod grammar;
 
 use std::sync::Arc;
 
-use ::replication::{Lsn, OutputOptions, closed_timestamp};
+use ::replication::{Lsn, OutputOptions};
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, PgType},
@@ -75,7 +75,7 @@ impl Session {
     }
 
     async fn identify_system(&mut self) -> SqlResult<CommandOutput> {
-        let position = self.end_position().await?;
+        let position = Lsn::at(self.closed_timestamp().await?);
         // Clients read the identifier as a `bigint`.
         let cluster = self.gateway.client_access().map_or(0, |access| access.cluster.0) & i64::MAX.unsigned_abs();
         Ok(self.only_row(vec![
@@ -140,16 +140,10 @@ impl Session {
         }
         let slot = self.acquire_slot(slot).await?;
         let decoder = self.decoder(start.max(slot.confirmed()), OutputOptions::parse(options)?).await?;
-        let end_position = self.end_position().await?;
+        let end_position = Lsn::at(self.closed_timestamp().await?);
         // On a thread of its own the connection would block while it reads from the client, and so stop sending.
         thread::leave().await;
         Ok(CommandOutput::Stream(Box::new(WalSender::new(self, slot, decoder, end_position))))
-    }
-
-    /// Returns a position after all transactions that have committed.
-    async fn end_position(&mut self) -> SqlResult<Lsn> {
-        let config = self.gateway.config();
-        closed_timestamp(&config.client, &*config.clock).await.map(Lsn::at)
     }
 
     /// Builds a result of one row from the name, type and value of each column.

@@ -111,7 +111,7 @@ impl Session {
         }
     }
 
-    fn closed_timestamp(&self) -> impl Future<Output = SqlResult<Timestamp>> + Send + use<> {
+    pub(super) fn closed_timestamp(&self) -> impl Future<Output = SqlResult<Timestamp>> + Send + use<> {
         let (client, clock) = (self.gateway.client().clone(), Arc::clone(&self.gateway.config().clock));
         async move { closed_timestamp(&client, &*clock).await }
     }
