@@ -51,7 +51,8 @@ pub(super) fn server_error(body: &ErrorResponseBody) -> SqlError {
         found.map(|field| String::from_utf8_lossy(field.value_bytes()).into_owned())
     };
     let code = field(b'C').filter(|code| code.len() == 5 && code.bytes().all(|byte| byte.is_ascii_alphanumeric()));
-    let mut error = SqlError::new(code.as_deref().map_or(SqlState::INTERNAL_ERROR, sqlstate), field(b'M').unwrap_or_default());
+    let mut error =
+        SqlError::new(code.as_deref().map_or(SqlState::INTERNAL_ERROR, sqlstate), field(b'M').unwrap_or_default());
     if let Some(detail) = field(b'D') {
         error = error.with_detail(detail);
     }
@@ -126,7 +127,8 @@ impl Connection for ReplicationConnection {
             }
             match self.read().await? {
                 Message::DataRow(row) => {
-                    let text = |range: std::ops::Range<usize>| String::from_utf8_lossy(&row.buffer()[range]).into_owned();
+                    let text =
+                        |range: std::ops::Range<usize>| String::from_utf8_lossy(&row.buffer()[range]).into_owned();
                     rows.push(row.ranges().map(|range| Ok(range.map(text))).collect::<TextRow>().map_err(violation)?);
                 }
                 Message::ErrorResponse(body) => error = Some(server_error(&body)),
@@ -183,7 +185,8 @@ mod tests {
 
     #[tokio::test]
     async fn data_before_an_error_is_delivered() {
-        let mut connection = after(&[message(b'd', b"a"), message(b'd', b"b"), message(b'E', b"C42704\0Mgone\0\0")]).await;
+        let mut connection =
+            after(&[message(b'd', b"a"), message(b'd', b"b"), message(b'E', b"C42704\0Mgone\0\0")]).await;
         assert_eq!(connection.receive().await, Ok(Some(vec![Bytes::from("a"), Bytes::from("b")])));
         assert_eq!(connection.receive().await, Err(SqlError::new(SqlState::UNDEFINED_OBJECT, "gone")));
     }

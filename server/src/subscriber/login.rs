@@ -55,7 +55,8 @@ pub(super) async fn connect(config: &Config, tls: Arc<ClientConfig>) -> SqlResul
     let (ports, mut reasons) = (config.get_ports(), Vec::new());
     for (at, host) in config.get_hosts().iter().enumerate() {
         let port = ports.get(at).or(ports.first()).copied().unwrap_or(DEFAULT_PORT);
-        let candidate = Candidate { config, host, address: config.get_hostaddrs().get(at).map(|ip| ip.to_string()), port };
+        let candidate =
+            Candidate { config, host, address: config.get_hostaddrs().get(at).map(|ip| ip.to_string()), port };
         let error = match tokio::time::timeout(limit, candidate.connect(&tls)).await {
             Ok(Ok(connection)) => return Ok(connection),
             Ok(Err(error)) => error.message.clone(),
@@ -93,7 +94,9 @@ impl Candidate<'_> {
         let mode = self.config.get_ssl_mode();
         let mut has_tls = false;
         let mut connection = match self.log_in((mode != SslMode::Disable).then_some(tls), &mut has_tls).await {
-            Err(error) if has_tls && mode == SslMode::Prefer => self.log_in(None, &mut has_tls).await.map_err(|_| error)?,
+            Err(error) if has_tls && mode == SslMode::Prefer => {
+                self.log_in(None, &mut has_tls).await.map_err(|_| error)?
+            }
             outcome => outcome?,
         };
         let (wanted, why) = match self.config.get_target_session_attrs() {
@@ -107,15 +110,21 @@ impl Candidate<'_> {
 
     /// Opens the socket, with TLS if `tls` is given and the server agrees. Returns it with the hash of the server's
     /// certificate. Sets `has_tls` once the handshake begins.
-    async fn open(&self, tls: Option<&Arc<ClientConfig>>, has_tls: &mut bool) -> SqlResult<(Box<dyn Socket>, Option<Vec<u8>>)> {
+    async fn open(
+        &self,
+        tls: Option<&Arc<ClientConfig>>,
+        has_tls: &mut bool,
+    ) -> SqlResult<(Box<dyn Socket>, Option<Vec<u8>>)> {
         let name = match self.host {
             Host::Tcp(name) => name,
             Host::Unix(folder) => {
-                let socket = UnixStream::connect(folder.join(format!(".s.PGSQL.{}", self.port))).await.map_err(failure)?;
+                let socket =
+                    UnixStream::connect(folder.join(format!(".s.PGSQL.{}", self.port))).await.map_err(failure)?;
                 return Ok((Box::new(socket), None));
             }
         };
-        let mut socket = TcpStream::connect((self.address.as_deref().unwrap_or(name), self.port)).await.map_err(failure)?;
+        let mut socket =
+            TcpStream::connect((self.address.as_deref().unwrap_or(name), self.port)).await.map_err(failure)?;
         socket.set_nodelay(true).map_err(failure)?;
         if self.config.get_keepalives() {
             let idle = self.config.get_keepalives_idle().min(KEEPALIVE.0);
@@ -168,7 +177,12 @@ impl Candidate<'_> {
     }
 
     /// Answers the server's request for a password. Channel binding is used only if the connection string requires it.
-    async fn authenticate(&self, connection: &mut ReplicationConnection, user: &str, hash: Option<Vec<u8>>) -> SqlResult<()> {
+    async fn authenticate(
+        &self,
+        connection: &mut ReplicationConnection,
+        user: &str,
+        hash: Option<Vec<u8>>,
+    ) -> SqlResult<()> {
         let password = || self.config.get_password().ok_or_else(|| failure("no password supplied"));
         let must_bind = self.config.get_channel_binding() == config::ChannelBinding::Require;
         let unbound = || failure("channel binding is required, but the server does not use it");

@@ -51,7 +51,7 @@ impl Port {
             columnar: Some(Arc::new(Engine::new(Limits::default()))),
             spill: Default::default(),
             background: None,
-publishers: None,
+            publishers: None,
         };
         Self::open_on(node, config).await
     }

@@ -136,9 +136,8 @@ async fn an_outage_is_caught_up_or_shown_as_a_gap_and_old_backups_expire() {
         let mut command = node.command("backup");
         output(command.args(["schedule", "set", "--log-every", "100ms"]).args(options).arg("--to").arg(&place)).unwrap()
     };
-    let verify = |time: &str| {
-        output(Command::new(binary()).args(["backup", "verify", "--to-time", time, "--from"]).arg(&place))
-    };
+    let verify =
+        |time: &str| output(Command::new(binary()).args(["backup", "verify", "--to-time", time, "--from"]).arg(&place));
     let client = node.connect().await.unwrap();
     rows(&client, "CREATE TABLE t (v int)").await;
     // Hides the location: until that is reported if the log is held, or else until the GC safe point has passed the log.

@@ -23,7 +23,14 @@ pub fn rows(databases: &[Arc<CatalogSnapshot>]) -> SqlResult<SystemTable> {
         for (address, role, kind) in uses(snapshot)?.into_iter().filter(|(own, ..)| at == 0 || own.class != PG_DATABASE)
         {
             rows.push(&[
-                ("dbid", oid(if matches!(address.class, PG_DATABASE | PG_SUBSCRIPTION) { 0 } else { snapshot.own_database().oid })),
+                (
+                    "dbid",
+                    oid(if matches!(address.class, PG_DATABASE | PG_SUBSCRIPTION) {
+                        0
+                    } else {
+                        snapshot.own_database().oid
+                    }),
+                ),
                 ("classid", oid(address.class)),
                 ("objid", oid(address.oid)),
                 ("objsubid", int4(address.column as i32)),

@@ -210,10 +210,14 @@ impl SubscriptionOptions {
 
     /// Checks that the options of CREATE SUBSCRIPTION fit together, and adds those that they imply.
     fn for_creation(mut self) -> Result<Self> {
-        let exclusive = |one: &str, name: &str| syntax(format!("{one} and {name} = true are mutually exclusive options"));
+        let exclusive =
+            |one: &str, name: &str| syntax(format!("{one} and {name} = true are mutually exclusive options"));
         if self.connect == Some(false) {
-            let needing_publisher =
-                [("enabled", &mut self.enabled), ("create_slot", &mut self.create_slot), ("copy_data", &mut self.copy_data)];
+            let needing_publisher = [
+                ("enabled", &mut self.enabled),
+                ("create_slot", &mut self.create_slot),
+                ("copy_data", &mut self.copy_data),
+            ];
             for (name, flag) in needing_publisher {
                 if flag.replace(false) == Some(true) {
                     return Err(exclusive("connect = false", name));
@@ -225,7 +229,9 @@ impl SubscriptionOptions {
                 match flag {
                     Some(false) => {}
                     Some(true) => return Err(exclusive("slot_name = NONE", name)),
-                    None => return Err(syntax(format!("subscription with slot_name = NONE must also set {name} = false"))),
+                    None => {
+                        return Err(syntax(format!("subscription with slot_name = NONE must also set {name} = false")));
+                    }
                 }
             }
         }

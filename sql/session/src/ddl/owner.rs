@@ -45,7 +45,10 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
     for object in changed {
         let old = before.securable(object.oid).filter(|_| object != public);
         let is_renamed = |old: &Securable| (&old.schema, &old.name) != (&object.schema, &object.name);
-        if old.as_ref().is_none_or(|old| is_renamed(old) && !matches!(object.class, Class::Publication | Class::Subscription)) {
+        if old
+            .as_ref()
+            .is_none_or(|old| is_renamed(old) && !matches!(object.class, Class::Publication | Class::Subscription))
+        {
             check_create(&now, &object, now.user())?;
         }
         let table = table_of_sequence(&now, &object);

@@ -95,7 +95,12 @@ fn set_options(own: &mut Subscription, options: &SubscriptionOptions) {
     }
 }
 
-fn edit_publications(list: &mut Vec<String>, edit: PublicationEdit, names: &[String], subscription: &str) -> SqlResult<()> {
+fn edit_publications(
+    list: &mut Vec<String>,
+    edit: PublicationEdit,
+    names: &[String],
+    subscription: &str,
+) -> SqlResult<()> {
     if let Some((_, name)) = names.iter().enumerate().find(|(at, name)| names[..*at].contains(name)) {
         let message = format!("publication name \"{name}\" used more than once");
         return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
@@ -119,7 +124,11 @@ fn edit_publications(list: &mut Vec<String>, edit: PublicationEdit, names: &[Str
         };
         return Err(SqlError::new(state, format!("publication \"{name}\" {is} in subscription \"{subscription}\"")));
     }
-    if list.is_empty() { Err(SqlError::new(invalid, "cannot drop all the publications from a subscription")) } else { Ok(()) }
+    if list.is_empty() {
+        Err(SqlError::new(invalid, "cannot drop all the publications from a subscription"))
+    } else {
+        Ok(())
+    }
 }
 
 fn skipped_lsn(text: &str) -> SqlResult<u64> {

@@ -339,7 +339,7 @@ impl Session {
     async fn sink(&mut self, target: &Target, single: bool) -> SqlResult<Sink> {
         Ok(match self.begin_load(&target.table, false).await? {
             Some(writer) => Sink::Bulk(Box::new(writer)),
-            None if single && staging::suits(&target.table, self.settings.typed.replica) => Sink::Undecided,
+            None if single && staging::suits(&target.table, self.settings.actor().replica) => Sink::Undecided,
             None => Sink::Buffer,
         })
     }

@@ -78,7 +78,11 @@ impl Session {
             gateway.note_garbage(garbage::Garbage::Storage(storage)).await?;
             return Ok(Some(writer(table)));
         }
-        let staged = if may_stage && suits(table, self.settings.typed.replica) { self.stage(table, catalog).await? } else { None };
+        let staged = if may_stage && suits(table, self.settings.actor().replica) {
+            self.stage(table, catalog).await?
+        } else {
+            None
+        };
         let open = self.open(false)?;
         open.staged = staged;
         Ok(open.staged.as_ref().map(|staged| writer(&staged.successor)))

@@ -90,7 +90,8 @@ fn failed(what: String, error: SqlError) -> SqlError {
 impl Publisher {
     /// Connects for the subscription `name`. Fails with 08006, or with 0A000 if the server is too old.
     pub async fn connect(connector: Option<&dyn Connector>, connection_string: &str, name: &str) -> SqlResult<Self> {
-        let connector = connector.ok_or_else(|| SqlError::unsupported("a connection to a publisher in this process"))?;
+        let connector =
+            connector.ok_or_else(|| SqlError::unsupported("a connection to a publisher in this process"))?;
         let not_connected = |error| failed("could not connect to the publisher".to_owned(), error);
         let mut connection = connector.connect(connection_string, name).await.map_err(not_connected)?;
         if connection.server_version() < OLDEST_VERSION {
@@ -116,7 +117,9 @@ impl Publisher {
     pub async fn tables(&mut self, publications: &[String]) -> SqlResult<Vec<(String, String)>> {
         let what = "receive list of replicated tables from the publisher";
         let names = list(publications, literal);
-        let sql = format!("SELECT DISTINCT c.oid, t.schemaname, t.tablename FROM {PUBLISHED_TABLES} WHERE t.pubname IN ({names})");
+        let sql = format!(
+            "SELECT DISTINCT c.oid, t.schemaname, t.tablename FROM {PUBLISHED_TABLES} WHERE t.pubname IN ({names})"
+        );
         let tables = self.query(&sql, what).await?;
         let sql = "SELECT i.inhrelid, i.inhparent FROM pg_catalog.pg_inherits i \
             JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid WHERE c.relispartition";
@@ -178,7 +181,8 @@ impl Publisher {
     /// Starts the stream of the transactions that commit at or after `start`.
     pub async fn start_stream(&mut self, slot: &str, start: Lsn, publications: &[String]) -> SqlResult<()> {
         let (slot, names) = (identifier(slot), literal(&list(publications, identifier)));
-        let sql = format!("START_REPLICATION SLOT {slot} LOGICAL {start} (proto_version '1', publication_names {names})");
+        let sql =
+            format!("START_REPLICATION SLOT {slot} LOGICAL {start} (proto_version '1', publication_names {names})");
         self.query(&sql, "start WAL streaming").await.map(drop)
     }
 }
@@ -201,7 +205,8 @@ fn copy_statement(
         return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
     };
     if publications.values().any(|(_, other)| other != columns) {
-        let message = format!("cannot use different column lists for table \"{schema}.{name}\" in different publications");
+        let message =
+            format!("cannot use different column lists for table \"{schema}.{name}\" in different publications");
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
     let filters = Vec::from_iter(publications.values().map(|(filter, _)| *filter));
@@ -211,7 +216,10 @@ fn copy_statement(
     let (table, names) = (format!("{}.{}", identifier(schema), identifier(name)), list(columns, identifier));
     let sql = match is_plain && condition.is_empty() {
         true => format!("COPY {table} ({names}) TO STDOUT"),
-        false => format!("COPY (SELECT {names} FROM {}{table}{condition}) TO STDOUT", if is_partitioned { "" } else { "ONLY " }),
+        false => format!(
+            "COPY (SELECT {names} FROM {}{table}{condition}) TO STDOUT",
+            if is_partitioned { "" } else { "ONLY " }
+        ),
     };
     Ok((sql, columns.clone()))
 }

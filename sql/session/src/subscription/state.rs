@@ -8,7 +8,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use catalog::{error::{SqlError, SqlResult}, store::SUBSCRIPTION_STATE};
+use catalog::{
+    error::{SqlError, SqlResult},
+    store::SUBSCRIPTION_STATE,
+};
 use kv::{Client, Txn};
 use prost::Message;
 
@@ -181,7 +184,11 @@ pub(crate) async fn report(txn: &Txn, subscription: u32) -> SqlResult<Report> {
 }
 
 /// Changes a subscription's report in a transaction of its own. Does nothing if the subscription was dropped.
-pub(crate) async fn update_report(client: &Client, subscription: u32, change: impl FnOnce(&mut Report)) -> SqlResult<()> {
+pub(crate) async fn update_report(
+    client: &Client,
+    subscription: u32,
+    change: impl FnOnce(&mut Report),
+) -> SqlResult<()> {
     let replace = |mut report: Option<Report>| {
         if let Some(report) = &mut report {
             change(report);

@@ -117,7 +117,8 @@ impl<'a> Overview<'a> {
         let activity = &self.report.activity;
         let age = Duration::from_micros((txn.start_ts().physical_ms() * 1000).saturating_sub(activity.measured_us));
         let is_stale = age > STALE_AFTER || activity.pid == 0;
-        (activity.measured_us > 0).then(|| Duration::from_micros(activity.lag_us) + if is_stale { age } else { Duration::ZERO })
+        (activity.measured_us > 0)
+            .then(|| Duration::from_micros(activity.lag_us) + if is_stale { age } else { Duration::ZERO })
     }
 
     fn state(&self, is_running: bool) -> &'static str {

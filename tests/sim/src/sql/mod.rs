@@ -110,7 +110,7 @@ impl Application for Gateways {
             let StartedNode { node, world, owner, clock, bug } = floor;
             let config = GatewayConfig {
                 background: None,
-publishers: None,
+                publishers: None,
                 client: node.client(),
                 pd: Arc::new(node.pd_client()),
                 clock: Arc::new(clock),

@@ -3,11 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use catalog::{
-    CatalogSnapshot,
-    error::SqlResult,
-    table_locks::Mode,
-};
+use catalog::{CatalogSnapshot, error::SqlResult, table_locks::Mode};
 use pg::Operation;
 use replication::Lsn;
 
@@ -61,9 +57,9 @@ impl Applier {
     pub fn may_share_transaction(&mut self, session: &Session, transaction: &RemoteTransaction) -> bool {
         self.use_catalog(session.snapshot());
         let is_plain = |change: &Change| match change {
-            Change::Row(row) => {
-                self.mapping(&row.relation, transaction.commit_lsn).is_ok_and(|own| own.is_none_or(|own| !own.is_observed))
-            }
+            Change::Row(row) => self
+                .mapping(&row.relation, transaction.commit_lsn)
+                .is_ok_and(|own| own.is_none_or(|own| !own.is_observed)),
             Change::Truncate { .. } => false,
         };
         !transaction.is_continued && transaction.end_lsn.is_some() && transaction.changes.iter().all(is_plain)
@@ -100,7 +96,8 @@ impl Applier {
         if transactions.first().is_some_and(|first| !first.is_continued) {
             self.missing_rows.0 = 0;
         }
-        let changes = transactions.iter().flat_map(|own| own.changes.iter().map(move |change| (own.commit_lsn, change)));
+        let changes =
+            transactions.iter().flat_map(|own| own.changes.iter().map(move |change| (own.commit_lsn, change)));
         let changes = Vec::from_iter(changes);
         let mut rest = &changes[..];
         while let Some((lsn, first)) = rest.first() {

@@ -64,7 +64,8 @@ impl From<SqlError> for ApplyError {
 
 impl ApplyError {
     fn during(error: SqlError, message_type: &str, (schema, name): (&str, &str)) -> Self {
-        let change = format!(" during message type \"{message_type}\" for replication target relation \"{schema}.{name}\"");
+        let change =
+            format!(" during message type \"{message_type}\" for replication target relation \"{schema}.{name}\"");
         ApplyError { error, change: Some(change) }
     }
 
@@ -92,7 +93,8 @@ impl ApplyError {
             }
         };
         let identifying = all.filter(|(column, _)| column.is_key() || !has_key);
-        let (names, values): (Vec<&str>, Vec<String>) = identifying.map(|(column, data)| (&*column.name, shown(data))).unzip();
+        let (names, values): (Vec<&str>, Vec<String>) =
+            identifying.map(|(column, data)| (&*column.name, shown(data))).unzip();
         let row = format!("The remote row has ({})=({}).", names.join(", "), values.join(", "));
         let detail = error.detail.as_ref().map_or(row.clone(), |detail| format!("{detail}\n{row}"));
         Self::of_table(error.with_detail(detail), change)
@@ -164,7 +166,8 @@ impl<'a> Batch<'a> {
         let (mut writes, mut wanted, mut count) = (Vec::with_capacity(changes.len()), Vec::new(), 0);
         for (change, mapping) in changes {
             if let Some(mapping) = mapping {
-                let (destination, write) = self.parse(change, mapping).map_err(|error| ApplyError::of_row(error, change))?;
+                let (destination, write) =
+                    self.parse(change, mapping).map_err(|error| ApplyError::of_row(error, change))?;
                 // A table whose remote columns have changed may find its rows in another way, so it needs a new batch.
                 if !Arc::ptr_eq(&self.table(&destination).destination, &destination) {
                     break;
@@ -193,7 +196,9 @@ impl<'a> Batch<'a> {
         self.flush()?;
         for own in self.tables.values() {
             let counts = [Counter::Inserted, Counter::Updated, Counter::Deleted].into_iter().zip(own.counts);
-            counts.filter(|(_, rows)| *rows > 0).for_each(|(counter, rows)| self.reader.wrote(counter, own.destination.table(), rows));
+            counts
+                .filter(|(_, rows)| *rows > 0)
+                .for_each(|(counter, rows)| self.reader.wrote(counter, own.destination.table(), rows));
         }
         let Batch { session, guard, filling, events, missing_rows, .. } = self;
         crate::thread::block_on(Box::pin(session.commit_filling(filling)))??;
@@ -229,7 +234,9 @@ impl<'a> Batch<'a> {
                     .datum(&data.raw_bytes(), column.column_type)
                     .map(Some)
                     .map_err(|error| error.with_place(format!("column \"{}\"", column.name))),
-                _ => Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, "the publisher has sent a value that is not text")),
+                _ => {
+                    Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, "the publisher has sent a value that is not text"))
+                }
             }
         };
         tuple.iter().zip(&mapping.positions).map(value).collect()
@@ -242,7 +249,8 @@ impl<'a> Batch<'a> {
             // PostgreSQL leaves an unchanged long value out when a row filter turns an update into an insert.
             for (value, at) in new.into_iter().zip(&mapping.positions) {
                 let name = &mapping.table.columns[*at].name;
-                named[*at] = value.ok_or_else(|| value_not_sent(&format!("the value of column \"{name}\" of a new row")))?;
+                named[*at] =
+                    value.ok_or_else(|| value_not_sent(&format!("the value of column \"{name}\" of a new row")))?;
             }
             self.fill_defaults(mapping, &mut named)?;
             let destination = self.route(mapping, &named)?;
@@ -263,7 +271,8 @@ impl<'a> Batch<'a> {
             return Err(value_not_sent("the old values that identify a row"));
         }
         let identity = destination.identity(&destination.convert(named), &self.settings)?;
-        let write = if change.operation == Operation::Update { Write::Update(identity, new) } else { Write::Delete(identity) };
+        let write =
+            if change.operation == Operation::Update { Write::Update(identity, new) } else { Write::Delete(identity) };
         Ok((destination, write))
     }
 
@@ -286,11 +295,15 @@ impl<'a> Batch<'a> {
         let mut oid = catalog::oids::of(mapping.table.id);
         if let Some((names, router)) = &mapping.router {
             let values = visible_values(&mapping.table, named)?;
-            oid = self
-                .session
-                .with_runtime(names, HostScope::default(), |_, runtime| Ok(router.lock().route(oid, values, runtime)?.0))?;
+            oid = self.session.with_runtime(names, HostScope::default(), |_, runtime| {
+                Ok(router.lock().route(oid, values, runtime)?.0)
+            })?;
         }
-        mapping.destinations.get(&oid).cloned().ok_or_else(|| SqlError::internal("a row was routed to an unknown table"))
+        mapping
+            .destinations
+            .get(&oid)
+            .cloned()
+            .ok_or_else(|| SqlError::internal("a row was routed to an unknown table"))
     }
 
     /// Adds the row that a write needs to `wanted`, or notes that its key must be looked for.
@@ -415,7 +428,9 @@ impl<'a> Batch<'a> {
         let Some((key, row)) = self.find(destination, identity.as_ref())? else { return Ok(()) };
         let txn = self.reader.txn(destination.table().storage_id);
         let is_written = |index: &table::codec::IndexCodec| {
-            index.entry(row, key, &self.settings).map_or(true, |entry| entry.is_some_and(|own| txn.own(&own.key).is_some()))
+            index
+                .entry(row, key, &self.settings)
+                .map_or(true, |entry| entry.is_some_and(|own| txn.own(&own.key).is_some()))
         };
         if unique.any(is_written) { self.verify() } else { Ok(()) }
     }
@@ -502,17 +517,26 @@ impl<'a> Batch<'a> {
     /// Queues the AFTER triggers and the constraint checks of a written row.
     fn queue_events(&mut self, destination: &Destination, change: constraint::RowChange<'_>) -> SqlResult<()> {
         let table = destination.table();
-        ConstraintEnforcer { reader: &self.reader, state: &self.constraints }.queue_row(&mut self.events, table, change)?;
+        ConstraintEnforcer { reader: &self.reader, state: &self.constraints }.queue_row(
+            &mut self.events,
+            table,
+            change,
+        )?;
         let Some(all) = &destination.triggers else { return Ok(()) };
         let (operation, old, new) = match change {
             constraint::RowChange::Insert(new) => (Operation::Insert, None, Some(new)),
             constraint::RowChange::Update(old, new) => (Operation::Update, Some(old), Some(new)),
-            constraint::RowChange::Delete(old) | constraint::RowChange::Move(old, ..) => (Operation::Delete, Some(old), None),
+            constraint::RowChange::Delete(old) | constraint::RowChange::Move(old, ..) => {
+                (Operation::Delete, Some(old), None)
+            }
         };
         let values = |row: Option<&[Datum]>| row.map(|row| visible_values(table, row)).transpose();
         let rows = [values(old)?, values(new)?];
         for trigger in all.of(operation, Timing::AfterRow) {
-            if self.session.with_runtime(&all.names, HostScope::default(), |_, runtime| applies(&trigger, &rows, true, runtime))? {
+            if self
+                .session
+                .with_runtime(&all.names, HostScope::default(), |_, runtime| applies(&trigger, &rows, true, runtime))?
+            {
                 let deferral = match trigger.deferrable() {
                     Some(own) if own.initially_deferred => Deferral::Deferred,
                     Some(_) => Deferral::Immediate,
@@ -597,7 +621,8 @@ impl<'a> Batch<'a> {
             }
         }
         if mapping.router.is_some() && !target.is_within_bound(&row, &SessionEvaluator::new(self.session))? {
-            let named = Vec::from_iter(destination.layout.iter().map(|at| at.map_or(Datum::Null, |at| row[at].clone())));
+            let named =
+                Vec::from_iter(destination.layout.iter().map(|at| at.map_or(Datum::Null, |at| row[at].clone())));
             let other = self.route(mapping, &named)?;
             self.remove(destination, old_key, &old, true)?;
             return self.insert(&other, other.convert(named));

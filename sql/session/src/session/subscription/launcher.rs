@@ -58,7 +58,10 @@ struct RunningWorker {
 
 impl Gateway {
     /// Runs this node's share of the subscription workers. Ends them and returns once `is_serving` returns `false`.
-    pub fn run_subscriptions(self: Arc<Self>, is_serving: impl Fn() -> bool + Send + 'static) -> BoxFuture<'static, ()> {
+    pub fn run_subscriptions(
+        self: Arc<Self>,
+        is_serving: impl Fn() -> bool + Send + 'static,
+    ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let Ok(catalog) = self.leased_catalog().cloned() else { return };
             let mut workers = BTreeMap::<u32, RunningWorker>::new();
@@ -78,7 +81,9 @@ impl Gateway {
                     }
                     match self.try_start(&assignment).await {
                         Ok(started) => workers.extend(started.map(|worker| (assignment.object.id, worker))),
-                        Err(error) => tracing::info!(subscription = assignment.object.name, %error, "no worker was started"),
+                        Err(error) => {
+                            tracing::info!(subscription = assignment.object.name, %error, "no worker was started")
+                        }
                     }
                 }
                 let pause = self.config().clock.sleep(POLL);

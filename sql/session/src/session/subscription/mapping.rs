@@ -115,7 +115,11 @@ pub(super) fn positions<'a>(table: &TableDescriptor, names: impl Iterator<Item =
 
 /// Fails unless the subscription's owner may apply `operation` to a table: with 42501 without the privilege, and with
 /// 0A000 if row security applies to the owner.
-pub(super) fn check_privileges(catalog: &CatalogSnapshot, table: &TableDescriptor, operation: Operation) -> SqlResult<()> {
+pub(super) fn check_privileges(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    operation: Operation,
+) -> SqlResult<()> {
     if catalog.is_superuser() {
         return Ok(());
     }
@@ -130,7 +134,8 @@ pub(super) fn check_privileges(catalog: &CatalogSnapshot, table: &TableDescripto
     }
     if catalog.has_row_security(table, catalog.user()) {
         let (user, name) = (catalog.roles().name_of(catalog.user()), &table.name);
-        let message = format!("user \"{user}\" cannot replicate into relation with row-level security enabled: \"{name}\"");
+        let message =
+            format!("user \"{user}\" cannot replicate into relation with row-level security enabled: \"{name}\"");
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
     Ok(())
@@ -152,7 +157,9 @@ impl Mapping {
             destinations.insert(oids::of(member.id), Arc::new(destination));
         }
         let is_observed = table.family.callable.has_session_expression()
-            || destinations.values().any(|own| own.triggers.is_some() || own.table().family.callable.has_session_expression());
+            || destinations
+                .values()
+                .any(|own| own.triggers.is_some() || own.table().family.callable.has_session_expression());
         Ok(Mapping {
             defaults: defaults(catalog, table, &positions)?,
             remote: Arc::clone(remote),

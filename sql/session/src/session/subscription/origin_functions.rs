@@ -74,7 +74,9 @@ impl Session {
     /// Evaluates the function `pg_replication_origin_<what>`, none of whose arguments is NULL.
     pub(in crate::session) async fn origin_function(&mut self, what: &str, arguments: &[Datum]) -> SqlResult<Datum> {
         let oid = (FIRST_OID..).zip(FUNCTIONS).find(|(_, name)| *name == what).map(|(oid, _)| oid);
-        self.check_execute(oid.ok_or_else(|| SqlError::unsupported(format!("the function pg_replication_origin_{what}")))?)?;
+        self.check_execute(
+            oid.ok_or_else(|| SqlError::unsupported(format!("the function pg_replication_origin_{what}")))?,
+        )?;
         let name = if let Some(Datum::Text(name)) = arguments.first() { name.as_str() } else { "" };
         let (client, holder) = (self.gateway.client().clone(), self.holder());
         match what {
@@ -103,7 +105,9 @@ impl Session {
             "advance" => {
                 let (origin, lsn) = (self.origin(name).await?, lsn_of(arguments.get(1))?);
                 let former = origin.former_holder(&client).await?;
-                origin.change(&client, former, |progress| (progress.remote_lsn, progress.holder) = (lsn.0, None)).await?;
+                origin
+                    .change(&client, former, |progress| (progress.remote_lsn, progress.holder) = (lsn.0, None))
+                    .await?;
             }
             _ => return Ok(lsn_datum(self.origin(name).await?.newest_progress(&client).await?.remote_lsn)),
         }
@@ -113,7 +117,9 @@ impl Session {
     /// Looks up an origin. Fails with 42704 if there is none.
     async fn origin(&mut self, name: &str) -> SqlResult<Origin> {
         let found = origin::find(&self.txn().await?.at_fresh_snapshot(), name).await?;
-        found.ok_or_else(|| SqlError::new(SqlState::UNDEFINED_OBJECT, format!("replication origin \"{name}\" does not exist")))
+        found.ok_or_else(|| {
+            SqlError::new(SqlState::UNDEFINED_OBJECT, format!("replication origin \"{name}\" does not exist"))
+        })
     }
 
     fn session_origin(&mut self) -> SqlResult<&mut SessionOrigin> {
@@ -137,7 +143,8 @@ impl Session {
         if let Some(holder) = origin.newest_progress(&client).await?.holder
             && holder.is_alive(&client).await?
         {
-            let message = format!("could not drop replication origin with ID {}, in use by PID {}", origin.id, holder.pid);
+            let message =
+                format!("could not drop replication origin with ID {}, in use by PID {}", origin.id, holder.pid);
             return Err(SqlError::new(SqlState::OBJECT_IN_USE, message));
         }
         origin::remove(&self.txn().await?, name).await
@@ -150,7 +157,8 @@ impl Session {
         }
         let former = origin.former_holder(&client).await?;
         origin.change(&client, former, |progress| progress.holder = Some(holder)).await?;
-        self.transaction.routines.origin = Some(Box::new(SessionOrigin { origin, lsn: Lsn::default(), is_eager: false }));
+        self.transaction.routines.origin =
+            Some(Box::new(SessionOrigin { origin, lsn: Lsn::default(), is_eager: false }));
         Ok(())
     }
 

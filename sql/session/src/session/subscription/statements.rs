@@ -38,7 +38,11 @@ impl UtilityStatement for SubscriptionStatement {
 }
 
 fn notice(severity: Severity, message: impl Into<String>) -> SqlError {
-    SqlError::notice(severity, if severity == Severity::Warning { SqlState::WARNING } else { SqlState::SUCCESS }, message)
+    SqlError::notice(
+        severity,
+        if severity == Severity::Warning { SqlState::WARNING } else { SqlState::SUCCESS },
+        message,
+    )
 }
 
 /// Returns the ids of the local tables that have the names of published ones. Fails with 42P01 or 42809.
@@ -58,14 +62,15 @@ impl Session {
         single: bool,
     ) -> SqlResult<RunningStatement> {
         self.admit_change(SchemaStatement::Subscription(statement, None)).await?;
-        let creates_slot =
-            matches!(&statement.action, SubscriptionAction::Create { options, .. } if options.create_slot != Some(false));
+        let creates_slot = matches!(&statement.action, SubscriptionAction::Create { options, .. } if options.create_slot != Some(false));
         if creates_slot {
-            self.check_outside_block("CREATE SUBSCRIPTION ... WITH (create_slot = true)", single)?;
+            self.check_top_level("CREATE SUBSCRIPTION ... WITH (create_slot = true)")?;
         }
         self.rebase();
         let object = match (changed(&self.snapshot(), statement), &statement.action) {
-            (Err(error), SubscriptionAction::Drop { if_exists: true }) if error.sqlstate == SqlState::UNDEFINED_OBJECT => {
+            (Err(error), SubscriptionAction::Drop { if_exists: true })
+                if error.sqlstate == SqlState::UNDEFINED_OBJECT =>
+            {
                 self.notices.push(notice(Severity::Notice, format!("{}, skipping", error.message)));
                 return Ok(RunningStatement::done(statement.tag()));
             }
@@ -73,7 +78,7 @@ impl Session {
         };
         self.gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
         let own = object.subscription().cloned().unwrap_or_default();
-        self.check_subscription(statement, (object.id, &own), single).await?;
+        self.check_subscription(statement, (object.id, &own)).await?;
         if let (SubscriptionAction::Drop { .. }, Some(slot)) = (&statement.action, &own.slot_name) {
             return self.drop_with_slot(statement, (object.id, &own, slot), single).await;
         }
@@ -89,33 +94,21 @@ impl Session {
         Ok(done)
     }
 
-    /// Fails with 25001 in a transaction block or a function, where the publisher's part of `command` could not be
-    /// rolled back.
-    fn check_outside_block(&self, command: &str, single: bool) -> SqlResult<()> {
-        let why = match single {
-            false if self.in_block() || self.in_implicit_block() => "cannot run inside a transaction block",
-            false if !self.transaction.active_queries.is_empty() => "cannot be executed from a function",
-            _ => return Ok(()),
-        };
-        Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, format!("{command} {why}")))
-    }
-
     /// Makes the checks of a statement that the catalog alone cannot make. `own` is the subscription afterwards.
     async fn check_subscription(
         &mut self,
         statement: &SubscriptionStatement,
         (id, own): (u32, &Subscription),
-        single: bool,
     ) -> SqlResult<()> {
         match &statement.action {
             SubscriptionAction::Create { .. } | SubscriptionAction::SetConnection(_) => {
                 self.gateway.config().publishers.iter().try_for_each(|connector| connector.check(&own.connection))
             }
-            SubscriptionAction::Refresh(_) => self.check_outside_block("ALTER SUBSCRIPTION ... REFRESH", single),
+            SubscriptionAction::Refresh(_) => self.check_top_level("ALTER SUBSCRIPTION ... REFRESH"),
             SubscriptionAction::ChangePublications(..) if statement.fetches_tables().is_some() => {
-                self.check_outside_block("ALTER SUBSCRIPTION with refresh", single)
+                self.check_top_level("ALTER SUBSCRIPTION with refresh")
             }
-            SubscriptionAction::Drop { .. } if own.slot_name.is_some() => self.check_outside_block("DROP SUBSCRIPTION", single),
+            SubscriptionAction::Drop { .. } if own.slot_name.is_some() => self.check_top_level("DROP SUBSCRIPTION"),
             SubscriptionAction::Skip(_) if !self.snapshot().is_superuser() => {
                 Err(denied("must be superuser to skip transaction"))
             }
@@ -176,7 +169,8 @@ impl Session {
     ) -> SqlResult<RunningStatement> {
         let mut publisher = self.connect_publisher(&statement.name, own).await.map_err(|error| {
             let cause = error.message.trim_start_matches("could not connect to the publisher: ");
-            let message = format!("could not connect to publisher when attempting to drop replication slot \"{slot}\": {cause}");
+            let message =
+                format!("could not connect to publisher when attempting to drop replication slot \"{slot}\": {cause}");
             error.with_message(message).with_hint(
                 "Use ALTER SUBSCRIPTION ... DISABLE to disable the subscription, and then use ALTER SUBSCRIPTION ... \
                  SET (slot_name = NONE) to disassociate it from the slot.",
@@ -192,7 +186,8 @@ impl Session {
         };
         let done = match guard.run(Box::pin(dropped)).await {
             Ok(()) => {
-                self.notices.push(notice(Severity::Notice, format!("dropped replication slot \"{slot}\" on publisher")));
+                self.notices
+                    .push(notice(Severity::Notice, format!("dropped replication slot \"{slot}\" on publisher")));
                 self.schema_change(SchemaStatement::Subscription(statement, None), single).await
             }
             Err(error) => Err(error),
@@ -227,7 +222,8 @@ impl Session {
             state::create(&txn, object.id).await?;
         }
         if let Some((tables, copies)) = tables.zip(statement.fetches_tables()) {
-            state::set_tables(&txn, object.id, tables, if copies { TablePhase::Waiting } else { TablePhase::Ready }).await?;
+            state::set_tables(&txn, object.id, tables, if copies { TablePhase::Waiting } else { TablePhase::Ready })
+                .await?;
         }
         pending.put_object(Arc::new(object));
         Ok(statement.tag())

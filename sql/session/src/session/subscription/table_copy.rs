@@ -55,7 +55,8 @@ impl Worker {
         let begun = publisher.begin_copy(&slot, (&table.schema, &table.name), &self.parameters.publications);
         let copy = interruptible(&self.cancel, begun).await?;
         mapping::positions(table, copy.columns.iter().map(String::as_str))?;
-        let columns = if copy.columns.is_empty() { String::new() } else { format!("({})", list(&copy.columns, identifier)) };
+        let columns =
+            if copy.columns.is_empty() { String::new() } else { format!("({})", list(&copy.columns, identifier)) };
         let sql = format!("COPY {}.{} {columns} FROM STDIN", identifier(&table.schema), identifier(&table.name));
         self.session.simple(&sql).await?;
         if !matches!(self.session.next().await?, Some(Step::CopyIn(_))) {

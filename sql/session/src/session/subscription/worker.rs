@@ -105,7 +105,9 @@ impl Worker {
     /// if another node gets the origin first.
     pub async fn run(mut self, origin: Origin, former: Option<Holder>) {
         let (client, holder) = (self.session.gateway.client().clone(), self.session.holder());
-        let Ok(progress) = origin.change(&client, former, |progress| progress.holder = Some(holder)).await else { return };
+        let Ok(progress) = origin.change(&client, former, |progress| progress.holder = Some(holder)).await else {
+            return;
+        };
         let held = SessionOrigin { origin: origin.clone(), lsn: Lsn::default(), is_eager: true };
         self.session.transaction.routines.origin = Some(Box::new(held));
         tracing::info!(subscription = self.object.name, "the worker of a subscription has started");
@@ -142,7 +144,8 @@ impl Worker {
     /// Copies the tables that need it, and follows the stream from `start`. Returns only to try a failed copy again.
     async fn replicate(&mut self, start: Lsn) -> Result<(), WorkerError> {
         let txn = self.session.gateway.client().begin().await.map_err(SqlError::from)?;
-        let (states, earlier) = (state::tables(&txn, self.object.id).await?, state::report(&txn, self.object.id).await?);
+        let (states, earlier) =
+            (state::tables(&txn, self.object.id).await?, state::report(&txn, self.object.id).await?);
         drop(txn);
         self.tables = states.into_iter().map(|state| (state.table, state)).collect();
         self.activity = Activity { pid: self.session.backend.pid, copied_table: 0, sent_us: 0, ..earlier.activity };
@@ -160,7 +163,12 @@ impl Worker {
     }
 
     /// Applies the stream until `retry_at`, the time to try a failed copy again.
-    async fn follow(&mut self, publisher: &mut Publisher, mut stream: Stream, retry_at: Option<Instant>) -> Result<(), WorkerError> {
+    async fn follow(
+        &mut self,
+        publisher: &mut Publisher,
+        mut stream: Stream,
+        retry_at: Option<Instant>,
+    ) -> Result<(), WorkerError> {
         let (mut heard, mut answered) = (self.now(), self.now());
         self.reported = (heard, 0);
         while stream.is_in_transaction() || retry_at.is_none_or(|time| self.now() < time) {
@@ -180,7 +188,11 @@ impl Worker {
                 return Err(SqlError::new(SqlState::CONNECTION_FAILURE, message).into());
             }
             let has_moved = std::mem::replace(&mut self.activity.position, stream.position.0) != stream.position.0;
-            if std::mem::take(&mut stream.wants_reply) || has_moved || is_silent || now.since(answered) > REPORT_INTERVAL {
+            if std::mem::take(&mut stream.wants_reply)
+                || has_moved
+                || is_silent
+                || now.since(answered) > REPORT_INTERVAL
+            {
                 let update = status_update(stream.position, self.session.gateway.now_us(), is_silent);
                 interruptible(&self.cancel, publisher.connection.send(update)).await?;
                 answered = now;
@@ -321,7 +333,8 @@ impl Worker {
     /// Marks the tables as ready whose first copy the stream has reached.
     async fn mark_ready_tables(&mut self) -> SqlResult<()> {
         let position = self.activity.position;
-        let reached = self.tables.values().filter(|own| own.phase() == TablePhase::Copied && own.copied_lsn <= position);
+        let reached =
+            self.tables.values().filter(|own| own.phase() == TablePhase::Copied && own.copied_lsn <= position);
         let ready = Vec::from_iter(reached.map(|own| TableState::new(own.table, TablePhase::Ready, own.copied_lsn)));
         if ready.is_empty() { Ok(()) } else { self.set_states(&ready).await }
     }
@@ -343,7 +356,11 @@ impl Worker {
         let (client, activity) = (self.session.gateway.client().clone(), self.activity);
         let missing_rows = self.applier.take_missing_rows();
         if missing_rows > 0 {
-            tracing::warn!(subscription = self.object.name, missing_rows, "rows to be updated or deleted were not found");
+            tracing::warn!(
+                subscription = self.object.name,
+                missing_rows,
+                "rows to be updated or deleted were not found"
+            );
         }
         self.reported = (self.now(), activity.position);
         let update = |report: &mut Report| {
@@ -371,8 +388,17 @@ impl Worker {
         };
         let (subscription, Failure { sqlstate, detail, context, .. }) = (&self.object.name, &failure);
         match failure.is_transient {
-            true => tracing::warn!(subscription, sqlstate, error = failure.message, detail, "a subscription is interrupted"),
-            false => tracing::error!(subscription, sqlstate, error = failure.message, detail, context, "a subscription has failed"),
+            true => {
+                tracing::warn!(subscription, sqlstate, error = failure.message, detail, "a subscription is interrupted")
+            }
+            false => tracing::error!(
+                subscription,
+                sqlstate,
+                error = failure.message,
+                detail,
+                context,
+                "a subscription has failed"
+            ),
         }
         let disables = self.parameters.disable_on_error && !failure.is_transient;
         self.report(|report| {

@@ -15,7 +15,8 @@ use crate::{
     ddl::{
         authorize, database,
         database_copy::{Original, OriginalKind},
-subscription,},
+        subscription,
+    },
     session::{Session, command::SchemaStatement, portal::RunningStatement},
 };
 

@@ -48,7 +48,7 @@ pub fn config(local: &kv::local::LocalKv) -> GatewayConfig {
         columnar: Some(Arc::new(Engine::new(Limits::default()))),
         spill: Default::default(),
         background: None,
-publishers: None,
+        publishers: None,
     }
 }
 
