@@ -6,8 +6,10 @@
 use bytes::Bytes;
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
+    object,
     role::LAST_SYSTEM_OID,
     store::{self, CATALOG_VERSION, NEXT_ID, RESTORED, RESTORING, counter, set_counter},
+    subscription,
 };
 use kv::{CommitOptions, CommitTsFloor, SortedRun, Txn};
 use proto::{
@@ -15,7 +17,7 @@ use proto::{
     keyspace::{FIRST_USER_TABLE, NAMESPACES_KEYSPACE, keyspace_range},
 };
 
-use super::{catalog_ranges, catalog_rows, data_ranges, schedule};
+use super::{catalog_ranges, catalog_rows, data_ranges, live_keys::system_table, schedule};
 use crate::gateway::{Gateway, split};
 
 /// Maximum number of ids that PD allocates in one request.
@@ -60,6 +62,16 @@ async fn is_new(txn: &Txn) -> SqlResult<bool> {
     Ok(store::next_id(txn).await? == FIRST_USER_TABLE
         && store::load(txn).await?.roles().last_oid == LAST_SYSTEM_OID
         && !catalog_rows(txn).await?.iter().any(|(key, _)| namespaces.contains(key)))
+}
+
+/// Returns a catalog record as it is restored. Subscriptions are disabled, because the original cluster may still use
+/// their slots.
+fn restored_record(key: &[u8], value: &[u8]) -> SqlResult<Bytes> {
+    let object = (system_table(key) == Some(store::OBJECTS)).then(|| object::decode(value)).transpose()?;
+    Ok(match object.filter(|object| object.subscription().is_some()) {
+        Some(object) => object::encode(&subscription::disabled(&object)),
+        None => Bytes::copy_from_slice(value),
+    })
 }
 
 impl Gateway {
@@ -131,7 +143,7 @@ impl Gateway {
             if !ranges.iter().any(|range| range.contains(key)) {
                 return Err(misplaced());
             }
-            txn.put(key.to_vec(), value.to_vec())?;
+            txn.put(key.to_vec(), restored_record(key, value)?)?;
             txn.make_room().await?;
         }
         // A catalog that this build cannot read must not be committed.
