@@ -136,6 +136,8 @@ pub enum Kind {
     Starved,
     /// Mirrors of tables that replay the change feed, beside all kinds of commits and bulk loads.
     Feed,
+    /// The change feed's workload ([`Kind::Feed`]) on the cluster of [`Kind::Rebalance`], whose regions PD changes.
+    FeedRebalance,
 }
 
 /// All kinds of runs in this build.
@@ -178,6 +180,7 @@ pub const KINDS: &[Kind] = &[
     #[cfg(feature = "sql")]
     Kind::Starved,
     Kind::Feed,
+    Kind::FeedRebalance,
 ];
 
 impl Kind {
@@ -185,12 +188,13 @@ impl Kind {
     fn torment(self) -> (Vec<Fault>, Duration) {
         match self {
             Kind::Stores => ([faults::USUAL, &[Fault::HeirDies]].concat(), TORMENT),
-            Kind::Register | Kind::PublicKv => ([faults::USUAL, faults::DEAD_DISKS].concat(), TORMENT),
-            Kind::Bank | Kind::RowLock | Kind::Feed => (faults::USUAL.to_vec(), TORMENT),
+            Kind::Register | Kind::PublicKv | Kind::Feed => ([faults::USUAL, faults::DEAD_DISKS].concat(), TORMENT),
+            Kind::Bank | Kind::RowLock => (faults::USUAL.to_vec(), TORMENT),
             Kind::FollowerRead | Kind::LargeTxn | Kind::ColumnBlocks => (faults::USUAL.to_vec(), TORMENT),
             Kind::Append | Kind::AppendSnapshot | Kind::AppendCommitted => (faults::USUAL.to_vec(), TORMENT),
             Kind::AppendContended => (faults::DELAYS.to_vec(), TORMENT),
             Kind::Rebalance => ([faults::USUAL, &[Fault::Exile]].concat(), TORMENT * 2),
+            Kind::FeedRebalance => ([faults::USUAL, &[Fault::Exile]].concat(), TORMENT),
             #[cfg(feature = "sql")]
             Kind::SqlRegister
             | Kind::SqlBank
@@ -214,7 +218,7 @@ impl Kind {
     /// Returns the number of nodes in the cluster.
     fn nodes(self) -> usize {
         match self {
-            Kind::Rebalance => MOVING_NODES,
+            Kind::Rebalance | Kind::FeedRebalance => MOVING_NODES,
             #[cfg(feature = "sql")]
             Kind::Placement => sql::ZONES.len(),
             _ => NODES,
@@ -276,7 +280,7 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
             perform(kind, world.clone(), nodes, Arc::new(Bank::default()))
         }
         Kind::ColumnBlocks => perform(kind, world.clone(), nodes(&world), Arc::new(Blocks::default())),
-        Kind::Feed => perform(kind, world.clone(), feed_nodes(&world, settings), Arc::new(FeedWorkload::default())),
+        Kind::Feed | Kind::FeedRebalance => follow_feed(kind, &world, settings),
         Kind::RowLock => perform(kind, world.clone(), nodes(&world), Arc::new(RowLockWorkload::default())),
         Kind::FollowerRead => {
             let nodes = Nodes::cluster_with(world.clone(), NODES, settings.clone(), KvOnly, stale_reads::rules());
@@ -330,9 +334,12 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
     }
 }
 
-/// Returns the cluster of the change feed's workload, whose GC lets a mirror lag for some seconds.
-fn feed_nodes(world: &World, settings: &Settings) -> Arc<Cluster<Nodes<FeedApplication>>> {
-    Nodes::cluster_with(world.clone(), NODES, settings.clone(), FeedApplication, stale_reads::rules())
+/// Runs the change feed's workload on a cluster whose GC lets a mirror lag for some seconds.
+fn follow_feed(kind: Kind, world: &World, settings: &Settings) -> Report {
+    let rules = stale_reads::rules();
+    let rules = if kind == Kind::FeedRebalance { node::Rules { gc: rules.gc, ..hasty() } } else { rules };
+    let nodes = Nodes::cluster_with(world.clone(), kind.nodes(), settings.clone(), FeedApplication, rules);
+    perform(kind, world.clone(), nodes, Arc::new(FeedWorkload::default()))
 }
 
 /// Runs a workload of SQL sessions on the usual cluster.

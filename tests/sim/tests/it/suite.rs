@@ -185,6 +185,12 @@ fn replaying_the_change_feed_gives_the_tables() {
 }
 
 #[test]
+fn the_change_feed_follows_regions_that_pd_changes() {
+    let wanted = ["crashes", "mirrors compared", "splits by PD", "memberships changed by PD", "leaders moved by PD"];
+    suite_of(Kind::FeedRebalance, (seeds() * 2 / 5).max(1), &wanted);
+}
+
+#[test]
 fn row_locks_keep_transactions_off_each_other() {
     suite(
         Kind::RowLock,
