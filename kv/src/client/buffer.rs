@@ -288,7 +288,8 @@ impl Buffer {
     /// Returns the buffer's approximate memory use, in bytes.
     pub(crate) fn weight(&self) -> usize {
         let overhead = WRITE_OVERHEAD * (self.writes.len() + self.undo.len());
-        self.bytes + self.undo_bytes + overhead + self.histories.weight(self.bytes)
+        let bytes = self.bytes + self.undo_bytes;
+        bytes + overhead + self.histories.weight(bytes)
     }
 
     /// Appends `entry` to the write history of `key`, in the current generation.

@@ -492,6 +492,7 @@ impl SpilledLocksGuard {
                 ttl_ms: client.inner.clock.now().since(self.begun).as_millis() as u64 + self.ttl_ms(),
                 spill: part.number,
                 marks: part.marks.clone(),
+                accepts_partial: true,
                 ..PrewriteRequest::default()
             };
             let attempt = client
@@ -506,7 +507,7 @@ impl SpilledLocksGuard {
             };
             match response.errors.into_iter().next().map(KeyErrorClass::from) {
                 None => {
-                    mutations = &mutations[inside..];
+                    mutations = &mutations[inside.saturating_sub(response.unwritten as usize)..];
                     (backoff, deadline) = (Backoff::ROUTING, client.deadline());
                 }
                 Some(KeyErrorClass::Locked(lock)) => client.clear_lock(&lock, &mut wait, deadline).await?,

@@ -160,7 +160,7 @@ fn spill(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
 fn back(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let (spill, start_ts, keep) = (next(args, "number")?, next(args, "start_ts")?, next(args, "keep")?);
     let request = DropGenerationsRequest { start_ts, keep, spill, range: None };
-    Ok((txn::drop_generations(reader, &request, &keys(args))?, format!("as at {keep}")))
+    Ok((txn::drop_generations(reader, &request, &keys(args))?.0, format!("as at {keep}")))
 }
 
 /// Runs the script command `commit START_TS COMMIT_TS KEY…`.

@@ -350,6 +350,24 @@ impl Rpc for GatedRpc {
     }
 }
 
+#[tokio::test]
+async fn small_requests_rewrite_more_long_locks_than_one_batch_holds() {
+    let local = LocalKv::start_with(&[], None, ClientConfig { spill_bytes: 0, ..ClientConfig::default() });
+    let txn = local.client.begin().await.unwrap();
+    let write_all = async |value: &Bytes| {
+        (0..10).for_each(|n| txn.put(key(n), value.clone()).unwrap());
+        txn.make_room().await.unwrap();
+    };
+    let (long, short) = (Bytes::from(vec![7; 2 << 20]), value(0));
+    write_all(&long).await;
+    let savepoint = txn.savepoint();
+    write_all(&short).await;
+    assert!(scanned(&txn, false).await.values().eq([&short; 10]));
+    txn.roll_back_to(&savepoint).await.unwrap();
+    txn.commit(CommitOptions::default()).await.unwrap();
+    assert!(all(&local.client).await.values().eq([&long; 10]));
+}
+
 /// Pauses a large transaction after it has taken its commit timestamp, but before it commits its primary. Reads its key
 /// during that pause, and again at the same snapshot after the commit. Returns both values.
 async fn seen_around_a_commit(plant: PlantedSlot) -> [Option<Bytes>; 2] {

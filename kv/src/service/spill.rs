@@ -55,8 +55,8 @@ impl Call<'_> {
             Err(fault) => return answer(refuse(fault.into())),
         };
         let evaluate = |reader: &Reader<'_>| {
-            let batch = txn::drop_generations(reader, &request, &keys)?;
-            Ok((batch, DropGenerationsResponse { error: None, resume_key: resume_key.clone() }))
+            let (batch, rest) = txn::drop_generations(reader, &request, &keys)?;
+            Ok((batch, DropGenerationsResponse { error: None, resume_key: rest.unwrap_or_else(|| resume_key.clone()) }))
         };
         answer(self.write(&keys, None, evaluate, refuse).await?)
     }

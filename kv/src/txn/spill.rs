@@ -1,5 +1,6 @@
-//! Spill: writes a part of a large transaction as locks, and rolls such writes back to a savepoint. All keys of a
-//! request succeed, or none. Pure logic, without I/O.
+//! Spill: writes a part of a large transaction as locks, and rolls such writes back to a savepoint. If the
+//! locks of a request exceed one batch, it is done in part, and its sender goes on with the rest. Pure logic, without
+//! I/O.
 //!
 //! ```text
 //!   key not locked          check for conflicts as in a prewrite, then store the write as a lock
@@ -31,8 +32,11 @@ use super::{
     prewrite_failed,
 };
 
-/// Write histories are cut so that the locks of one batch have at most this many bytes, and fit into a proposal.
-const MAX_BATCH_BYTES: usize = 15 << 20;
+/// Maximum bytes of a batch with several locks. A small request may rewrite long locks, which keep earlier values and
+/// write histories, and a proposal could not hold them all.
+const MAX_BATCH_BYTES: usize = 8 << 20;
+/// A lock's write history is cut so that the lock has at most this many bytes, and fits into a proposal.
+const MAX_LOCK_BYTES: usize = 15 << 20;
 
 /// Returns the batch that stores some of a large transaction's uncommitted writes as locks, after checking for
 /// conflicts.
@@ -43,8 +47,8 @@ pub fn spill(
 ) -> Result<(Batch, PrewriteResponse), MvccError> {
     let start_ts = Timestamp(request.start_ts);
     let refuse = |kind| Ok((Batch::default(), prewrite_failed(key_error(kind))));
-    let mut locks = LockBatch::for_keys(request.mutations.len());
-    for mutation in &request.mutations {
+    let (mut batch, mut bytes) = (Batch::default(), 0);
+    for (at, mutation) in request.mutations.iter().enumerate() {
         let key = &mutation.key;
         let mut lock = match reader.lock(key)? {
             Some(own) if own.start_ts == start_ts => match over(reader, own, request, mutation)? {
@@ -67,84 +71,55 @@ pub fn spill(
         if lock.spilled.as_mut().map_or(0, |spilled| spilled.prune(&request.marks)) > MAX_EARLIER_BYTES {
             return refuse(Kind::TooMuchKept(TooMuchKept { key: key.clone(), limit: MAX_EARLIER_BYTES as u64 }));
         }
-        locks.put(key, lock)?;
+        let record = encode_fitting(key, lock)?;
+        if overflows(&mut bytes, &record) && request.accepts_partial {
+            let unwritten = (request.mutations.len() - at) as u32;
+            return Ok((batch, PrewriteResponse { unwritten, ..PrewriteResponse::default() }));
+        }
+        batch.put(Cf::Lock, key.clone(), record);
     }
-    Ok((locks.finish()?, PrewriteResponse::default()))
+    Ok((batch, PrewriteResponse::default()))
 }
 
 /// Returns the batch that rolls a large transaction's stored writes of `keys` back to a savepoint. It undoes the writes
-/// whose generation (sequence number) is above `request.keep`.
+/// whose generation (sequence number) is above `request.keep`. If the batch is full, also returns the key to resume at.
 pub fn drop_generations(
     reader: &Reader<'_>,
     request: &DropGenerationsRequest,
     keys: &[Bytes],
-) -> Result<Batch, MvccError> {
-    let mut locks = LockBatch::for_keys(keys.len());
+) -> Result<(Batch, Option<Bytes>), MvccError> {
+    let (mut batch, mut bytes) = (Batch::default(), 0);
     for key in keys {
         let Some(lock) = reader.lock(key)?.filter(|lock| lock.start_ts.0 == request.start_ts) else { continue };
         if let Some(mut back) = lock.back_to(request.keep, request.spill) {
             let mut entries = lock.history_entries(key)?;
             entries.retain(|entry| entry.generation <= request.keep);
             back.history = history::encode(entries, back.put_value());
-            locks.put(key, back)?;
-        }
-    }
-    locks.finish()
-}
-
-/// The locks that one request writes. A small request may rewrite many locks with long write histories, so those are
-/// cut to fit [`MAX_BATCH_BYTES`].
-struct LockBatch {
-    batch: Batch,
-    /// The bytes of all locks so far, with and without their histories.
-    bytes: usize,
-    plain_bytes: usize,
-    /// The locks that have a history, which are not in `batch` yet.
-    with_history: Vec<(Bytes, Lock)>,
-    /// The number of keys in the request.
-    keys: usize,
-}
-
-impl LockBatch {
-    fn for_keys(keys: usize) -> Self {
-        LockBatch { batch: Batch::default(), bytes: 0, plain_bytes: 0, with_history: Vec::new(), keys }
-    }
-
-    fn put(&mut self, key: &Bytes, mut lock: Lock) -> Result<(), MvccError> {
-        if lock.history.is_empty() {
-            let record = lock.encode();
-            self.plain_bytes += key.len() + record.len();
-            self.bytes += key.len() + record.len();
-            self.batch.put(Cf::Lock, key.clone(), record);
-            return Ok(());
-        }
-        // Cut early, so that the request's memory is bounded too.
-        if self.bytes > MAX_BATCH_BYTES {
-            cut_history(key, &mut lock, MAX_BATCH_BYTES / self.keys)?;
-        }
-        self.plain_bytes += key.len() + lock.encoded_len() - lock.history.len();
-        self.bytes += key.len() + lock.encoded_len();
-        self.with_history.push((key.clone(), lock));
-        Ok(())
-    }
-
-    fn finish(mut self) -> Result<Batch, MvccError> {
-        let share = MAX_BATCH_BYTES.saturating_sub(self.plain_bytes) / self.with_history.len().max(1);
-        for (key, mut lock) in self.with_history {
-            if self.bytes > MAX_BATCH_BYTES {
-                cut_history(&key, &mut lock, share)?;
+            let record = encode_fitting(key, back)?;
+            if overflows(&mut bytes, &record) {
+                return Ok((batch, Some(key.clone())));
             }
-            self.batch.put(Cf::Lock, key, lock.encode());
+            batch.put(Cf::Lock, key.clone(), record);
         }
-        Ok(self.batch)
     }
+    Ok((batch, None))
 }
 
-fn cut_history(key: &[u8], lock: &mut Lock, limit: usize) -> Result<(), MvccError> {
-    if lock.history.len() > limit {
+/// Encodes the lock of `key`. Cuts its write history if the lock would not fit into a proposal otherwise.
+fn encode_fitting(key: &[u8], mut lock: Lock) -> Result<Bytes, MvccError> {
+    let excess = lock.encoded_len().saturating_sub(MAX_LOCK_BYTES);
+    if excess > 0 {
+        let limit = lock.history.len().saturating_sub(excess);
         lock.history = history::encode_within(lock.history_entries(key)?, lock.put_value(), limit);
     }
-    Ok(())
+    Ok(lock.encode())
+}
+
+/// Adds `record` to `batch_bytes`, and returns whether it must be left to another batch.
+fn overflows(batch_bytes: &mut usize, record: &Bytes) -> bool {
+    let is_first = *batch_bytes == 0;
+    *batch_bytes += record.len();
+    !is_first && *batch_bytes > MAX_BATCH_BYTES
 }
 
 /// What a newly spilled write does to the lock that its transaction already has on the key: keep it, replace it, or

@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 
 use super::order::{KeyChanges, Step, applicable_steps};
 
-/// A bulk load writes a note for this many bytes of rows. An update that is larger is split into two notes.
+/// A bulk load writes a note for this many bytes of rows.
 const NOTE_BYTES: usize = 256 << 10;
 /// The approximate bytes of a row in a note, in addition to its key and value.
 const ROW_OVERHEAD: usize = 16;
@@ -186,8 +186,7 @@ impl ChangeRecorder {
 
     fn record_update(&self, txn: &Txn, update: &RowUpdate) -> SqlResult<()> {
         let (sequence, old, new) = (self.next_sequence(txn)?, update.old.clone(), Some(update.value.clone()));
-        let is_large = old.as_ref().is_some_and(|old| old.len() > NOTE_BYTES);
-        if update.key == update.old_key && !is_large {
+        if update.key == update.old_key {
             let KeyChanges { freed, taken } = &update.unique_keys;
             let write = RowWrite { sequence, key: update.key.clone(), old, new };
             return self.store(txn, write, freed.is_empty() && taken.is_empty());
@@ -294,7 +293,9 @@ pub struct LoadRecorder {
 impl LoadRecorder {
     /// Begins recording in the session's transaction `txn`. Returns `None` if it does not record the table's changes.
     pub fn new(txn: &Txn, table: &TableDescriptor) -> Option<Self> {
-        ChangeRecorder::for_table(txn, table.id).map(|_| LoadRecorder { txn: txn.clone(), rows: Vec::new(), bytes: 0 })
+        ChangeRecorder::for_table(txn, table.id)?;
+        // The first note gets only one row. It may become the transaction's primary lock, which heartbeats rewrite.
+        Some(LoadRecorder { txn: txn.clone(), rows: Vec::new(), bytes: NOTE_BYTES })
     }
 
     /// Adds a row. Returns true if the caller must call [`LoadRecorder::flush`] now.
