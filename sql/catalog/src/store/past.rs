@@ -13,8 +13,7 @@ use crate::{
 
 /// Returns a key range that every commit of a schema change writes, and no other transaction.
 pub fn version_range() -> KeyRange {
-    let key = store::version_key();
-    KeyRange::new(key.clone(), [&key[..], &[0][..]].concat())
+    KeyRange::new(store::version_key(), store::id_key(store::COUNTERS, store::CATALOG_VERSION + 1))
 }
 
 /// Brings `catalog`, an older catalog of one database, to the version that `txn` sees. Returns false if none of the
