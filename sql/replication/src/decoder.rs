@@ -20,6 +20,11 @@ use crate::{
 const BATCH_WRITES: usize = 4096;
 /// A batch ends once its messages have this many bytes.
 const BATCH_BYTES: usize = 256 << 10;
+/// A stream stays this many milliseconds behind PD's time. So it rarely meets the locks of commits in flight, which it
+/// would have to resolve.
+const STREAM_DELAY_MS: u64 = 5;
+/// The end of a stream that goes on for ever.
+const NO_END: Lsn = Lsn(u64::MAX);
 
 /// Returns a timestamp above all finished commits that is the last one of its millisecond. A snapshot at it has exactly
 /// the commits before [`Lsn::at`] that timestamp. Waits until PD's time has left the millisecond.
@@ -69,7 +74,7 @@ impl Decoder {
         Ok(Decoder {
             encoder: Encoder::new(options, settings, cursor.version.catalog.clone()),
             source,
-            wanted: start..Lsn(u64::MAX),
+            wanted: start..NO_END,
             cursor,
             step: None,
             positions: PositionCounter::default(),
@@ -84,7 +89,7 @@ impl Decoder {
         self.wanted.end = end;
     }
 
-    /// Returns true if the last batch has ended with all commits from before the decoder last looked for some.
+    /// Returns true if the last batch has reached the present, or the position given to [`Decoder::stop_at`].
     pub fn is_caught_up(&self) -> bool {
         self.is_caught_up
     }
@@ -100,7 +105,8 @@ impl Decoder {
         let (mut step, reaches_present) = match self.step.take() {
             Some(step) => step,
             None => {
-                let present = end_before(self.source.client.timestamp().await?.physical_ms());
+                let delay_ms = if self.wanted.end == NO_END { STREAM_DELAY_MS } else { 0 };
+                let present = end_before(self.source.client.timestamp().await?.physical_ms().saturating_sub(delay_ms));
                 let until = present.min(self.wanted.end.last_ts_before()).max(self.cursor.since);
                 let step = Step::read(&self.source, &self.cursor, until, self.encoder.publications()).await?;
                 let reaches_present = step.until == until;
