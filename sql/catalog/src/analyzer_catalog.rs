@@ -500,7 +500,9 @@ impl<'a> RequestedObjects<'a> {
         // `pg_relation_size` and similar functions take a `regclass` argument without an explicit cast, so a text that
         // calls them may refer to any relation.
         self.speaks |= words.iter().any(|word| word.starts_with("pg_") && word.ends_with("_size"));
-        self.speaks |= words.iter().any(|word| word.starts_with("pg_partition_") || word == "pg_filenode_relation");
+        // These functions return a `regclass`, which may be any relation.
+        self.speaks |= words.iter().any(|word| word.starts_with("pg_partition_"));
+        self.speaks |= words.contains("pg_filenode_relation") || words.contains("pg_get_replica_identity_index");
         self.names_collations |= words.iter().any(|word| spoken_kind(word) == Some(ObjectKind::Collation));
         if words.contains(cluster::FLAREDB) {
             let views = words

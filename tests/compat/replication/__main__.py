@@ -15,6 +15,7 @@ import random
 import sys
 import tempfile
 import threading
+import time
 
 import psycopg
 
@@ -28,6 +29,9 @@ from tests.harness.servers import FlareDB, Postgres
 
 # How long a consumer may take to connect or to catch up, and the load to get through a round.
 PATIENCE_SECONDS = 300
+CONFIRM_SECONDS = 30
+# The node that each round kills; None means the consumers. Those connect to the first node that answers.
+VICTIMS = (0, None, 0, 1, 2)
 REGIONS = 8
 REGION_CHANGE_PAUSE_SECONDS = 0.5
 
@@ -111,20 +115,23 @@ def await_streams(ports, consumers):
         wait_for(f"{consumer.name} streams", PATIENCE_SECONDS, lambda: consumer.has_copy() and ask(ports, active), every=0.3)
 
 
-def disturb(publisher, consumers, load, options):
+def disturb(publisher, consumers, load, options, checks):
     """Lets the load run round by round, with a fault in the middle of each."""
-    ports, share = publisher.client_ports(), options.changes / options.rounds
+    ports, share, began = publisher.client_ports(), options.changes / options.rounds, time.monotonic()
     for number in range(options.rounds):
         # Until the consumers stream, the load only trickles. So the first copies are made under load too.
         await_streams(ports, consumers)
         load.allowed = (number + 1) * share
         reach = lambda part: wait_for("the load goes on", PATIENCE_SECONDS, lambda: load.changes >= (number + part) * share, every=0.01)
         reach(0.5)
-        if number % 4 == 1:
+        node = VICTIMS[number % len(VICTIMS)]
+        victim = "the consumers" if node is None else f"node {node + 1}"
+        checks.say(f"       {time.monotonic() - began:.0f} s, {load.changes:,} changes: killing {victim}")
+        if node is None:
             for consumer in consumers:
                 consumer.kill()
         else:
-            with publisher.without_node({0: 0, 2: 1, 3: 2}[number % 4]) as has_others:
+            with publisher.without_node(node) as has_others:
                 if has_others:
                     reach(1)
                     await_streams(ports, consumers)
@@ -141,14 +148,14 @@ def follow(publisher, folder, options, checks):
         with publisher.changing_regions(checks), bank.Load(ports) as load:
             for consumer in consumers:
                 stack.enter_context(consumer)
-            disturb(publisher, consumers, load, options)
-        before_last = ask(ports, "SELECT pg_current_wal_lsn()")
+            disturb(publisher, consumers, load, options, checks)
+        end_of_load = ask(ports, "SELECT pg_current_wal_lsn()")
         expected = bank.close(ports)
         checks.say(f"       {load.changes:,} changes in {load.transactions:,} transactions; {options.rounds} faults")
         for consumer in consumers:
             wait_for(f"{consumer.name} gets the last transfer", PATIENCE_SECONDS, consumer.has_last_transfer, every=0.3)
-            confirmed = f"SELECT confirmed_flush_lsn >= '{before_last}' FROM pg_replication_slots WHERE slot_name = '{consumer.slot}'"
-            wait_for(f"{consumer.name} confirms it", PATIENCE_SECONDS, lambda: ask(ports, confirmed), every=0.3)
+            confirmed = f"SELECT confirmed_flush_lsn >= '{end_of_load}' FROM pg_replication_slots WHERE slot_name = '{consumer.slot}'"
+            wait_for(f"{consumer.name} confirms the load", CONFIRM_SECONDS, lambda: ask(ports, confirmed), every=0.3)
             consumer.replica().compare(consumer.name, expected, checks)
 
 

@@ -42,8 +42,9 @@ def create(ports):
 
 
 def close(ports):
-    """Writes the last transfer, and returns the tables' rows."""
+    """Writes two last transfers, and returns the tables' rows. Debezium confirms a transaction only when it gets the next one."""
     with connect(ports) as session:
+        transfer(session, [(LAST_ID - 1, 1, 2)])
         session.execute("INSERT INTO transfers VALUES (%s, 1, 1, %s)", (LAST_ID, LAST_NOTE))
         return Replica.read(session)
 
