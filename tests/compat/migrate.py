@@ -4,7 +4,7 @@
 
 shop      the shop of bench/workloads moves under pgbench's load, by one command; psql then compares all tables
 objects   what replication does not carry, or would do twice: tables without a key, large objects, triggers and others
-failures  the command is killed again and again; a refused schema, DDL at the source, a conflict and a difference
+failures  the command and its node are killed; a refused schema, DDL at the source, a conflict and a difference
 """
 
 import argparse
@@ -42,7 +42,7 @@ CREATE TABLE events (id int PRIMARY KEY, at timestamptz DEFAULT now()) PARTITION
 CREATE TABLE early PARTITION OF events FOR VALUES FROM (0) TO (100); CREATE TABLE late PARTITION OF events DEFAULT;
 CREATE TABLE log (id serial PRIMARY KEY, event int);
 CREATE FUNCTION logged() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.log (event) VALUES (NEW.id); RETURN NULL; END';
-CREATE TRIGGER logged AFTER INSERT ON events FOR EACH ROW EXECUTE FUNCTION logged(); ALTER TABLE early ENABLE ALWAYS TRIGGER logged;
+CREATE TRIGGER logged AFTER INSERT ON events FOR EACH ROW EXECUTE FUNCTION logged(); ALTER TABLE events ENABLE ALWAYS TRIGGER logged;
 INSERT INTO events VALUES (1), (200);
 CREATE FUNCTION total() RETURNS bigint BEGIN ATOMIC SELECT 1; SELECT CASE WHEN true THEN count(*) END FROM events; END;
 CREATE MATERIALIZED VIEW inner_view AS SELECT count(*) FROM keyless; CREATE MATERIALIZED VIEW a_view AS TABLE inner_view;
@@ -227,6 +227,12 @@ def failures(migration, options):
             killed_after(line, "--restart")
         for line in ["", "Creating the slot", "copying", "following"]:
             killed_after(line)
+        with migration.started("--cut-over") as process:
+            wait_for("the cluster follows", PATIENCE_SECONDS, lambda: "Waiting until" in migration.log.read_text() or process.poll())
+            migration.cluster.kill(0)
+            migration.cluster.restart(0)
+            wait_for("the command follows again", PATIENCE_SECONDS, lambda: migration.log.read_text().count("Waiting until") > 1 or process.poll())
+            migration.checks.holds("the command outlasts the death of its node", process.poll() is None)
     for line in ["Cutting over", "Cutting over", "tables are equal", "tables are equal", ""]:
         killed_after(line, "--cut-over")
     migration.run("the migration completes after the kills", ["--cut-over"], True, "is complete")

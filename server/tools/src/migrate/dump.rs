@@ -18,6 +18,9 @@ use super::{
 /// Homebrew's.
 const INSTALLATION_FOLDERS: [&str; 3] = ["/usr/lib/postgresql", "/usr", "/opt/homebrew/opt"];
 
+/// pg_dump 17 and later begin with this statement, about a setting that FlareDB and PostgreSQL 15 do not have.
+const NEWER_PREAMBLE: &str = "SET transaction_timeout = 0";
+
 /// The source's schema, without its publications and subscriptions.
 pub(super) struct Dump(pub Vec<Statement>);
 
@@ -77,7 +80,8 @@ impl PgDump {
         command.args(["--encoding=UTF8", "--dbname", &connection.to_keywords()]).stdin(Stdio::null());
         let output = on_thread(move || command.output()).await.context("starting pg_dump")?;
         ensure!(output.status.success(), "pg_dump has failed: {}", String::from_utf8_lossy(&output.stderr).trim_end());
-        Ok(Dump(script::split(&String::from_utf8(output.stdout).context("the source's schema is not valid UTF-8")?)))
+        let text = String::from_utf8(output.stdout).context("the source's schema is not valid UTF-8")?;
+        Ok(Dump(script::split(&text).into_iter().filter(|statement| statement.sql != NEWER_PREAMBLE).collect()))
     }
 }
 

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{bail, ensure};
 use indicatif::HumanBytes;
 use kv::{Clock, Instant, MonotonicClock};
 use platform::clock::SystemClock;
@@ -18,7 +18,7 @@ use super::{
     MigrateOptions, cut_over,
     dump::PgDump,
     schema,
-    servers::{self, POLL_PAUSE, Source, Target, texts},
+    servers::{POLL_PAUSE, Source, Target, texts},
     state::{Phase, State},
     subscription::{Positions, Status, Subscription},
     tables::{self, Table},
@@ -110,9 +110,7 @@ pub(super) async fn run(
     let mut follower = Follower::new(source, target, state, pg_dump);
     follower.check_schema().await?;
     let tables = tables::to_move(source, target, options.skip_refused).await?;
-    let for_nodes =
-        options.nodes_from.as_deref().map(servers::source_connection).transpose().context("--nodes-from")?;
-    follower.subscription.start(&tables, for_nodes.as_ref().unwrap_or(&source.connection)).await?;
+    follower.subscription.start(&tables, &source.connection_for_nodes(options.nodes_from.as_deref())?).await?;
     follower.catch_up(&tables).await?;
     if !policy.is_requested.load(Ordering::Relaxed) {
         println!("The cluster has caught up, and goes on following even without this command.");
@@ -187,7 +185,8 @@ impl<'a> Follower<'a> {
             self.check_schema().await?;
         }
         let written_rows = texts(&self.source.client, WRITTEN_ROWS).await?;
-        if written_rows != self.last_write.0 || cut_over::has_open_writers(self.source).await? {
+        let has_open_writers = cut_over::has_open_writers(self.source).await?;
+        if has_open_writers || written_rows != self.last_write.0 {
             self.last_write = (written_rows, SystemClock.now());
         }
         let (status, now) = (self.subscription.status().await?, SystemClock.now());
@@ -201,7 +200,8 @@ impl<'a> Follower<'a> {
             bail!("the subscription fails: {error}\nMend the cause and run the command again, or give up with --abort");
         }
         if now >= self.next_report {
-            println!("{}", self.progress(&status, &positions, lag).await?);
+            let writers = if has_open_writers { "; a writing transaction is open at the source" } else { "" };
+            println!("{}{writers}", self.progress(&status, &positions, lag).await?);
             self.next_report = now + REPORT_INTERVAL;
         }
         let is_recent = self.lag.applied_until.is_some_and(|until| now.since(until) <= CAUGHT_UP_LAG);

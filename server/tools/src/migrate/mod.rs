@@ -35,7 +35,7 @@ use std::{
 
 use anyhow::{bail, ensure};
 use clap::Args;
-use kv::Clock;
+use kv::{Clock, MonotonicClock};
 use platform::clock::SystemClock;
 
 use self::{
@@ -46,8 +46,10 @@ use self::{
     subscription::Subscription,
 };
 
-/// How often a run starts again after it has lost a connection, or met a failover of the cluster.
-const MAX_RETRIES: u32 = 5;
+/// For how long a run waits for a server to come back after it has lost its connection.
+const RETRY_PATIENCE: Duration = Duration::from_secs(30);
+/// How often a run starts again after a lost connection or a failover of the cluster.
+const MAX_RETRIES: u32 = 30;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Flags of `flaredb migrate`.
@@ -97,17 +99,18 @@ pub fn run(options: MigrateOptions) -> anyhow::Result<()> {
 }
 
 async fn run_with_retries(mut options: MigrateOptions) -> anyhow::Result<()> {
-    let (policy, mut retries) = (cut_over_policy(&options), 0);
-    loop {
-        match migrate(&mut options, &policy).await {
-            Err(error) if retries < MAX_RETRIES && servers::is_transient(&error) => {
-                println!("Starting again after an interruption: {error:#}");
-                retries += 1;
-                SystemClock.sleep(RETRY_PAUSE).await;
-            }
-            outcome => return outcome,
+    let (policy, mut deadline) = (cut_over_policy(&options), SystemClock.now());
+    for _ in 0..MAX_RETRIES {
+        let Err(error) = migrate(&mut options, &policy).await else { return Ok(()) };
+        if servers::is_transient(&error) {
+            deadline = SystemClock.now() + RETRY_PATIENCE;
+        } else if SystemClock.now() >= deadline || !servers::is_unreachable(&error) {
+            return Err(error);
         }
+        println!("Starting again after an interruption: {error:#}");
+        SystemClock.sleep(RETRY_PAUSE).await;
     }
+    bail!("the migration was interrupted {MAX_RETRIES} times")
 }
 
 fn cut_over_policy(options: &MigrateOptions) -> CutOverPolicy {

@@ -7,7 +7,7 @@ use indicatif::HumanBytes;
 
 use super::{
     dump::Dump,
-    schema::{self, Answers, Passwords},
+    schema::{self, Answers, Passwords, Postponed},
     servers::{Cluster, Locale, Source, digest, texts},
     state::{NAME_PREFIX, State},
     tables::{self, IS_USER_RELATION, Table},
@@ -69,7 +69,13 @@ async fn try_schema(source: &Source, cluster: &Cluster, dump: &Dump, locale: &Lo
     cluster.client.batch_execute(&drop_scratch).await?;
     let trial = async {
         let scratch = cluster.create(&name, locale).await?;
-        let answers = schema::attempt(&scratch, &schema::statements(source, &scratch, dump).await?).await?;
+        scratch.client.batch_execute("BEGIN").await?;
+        let mut answers = schema::attempt(&scratch, &schema::statements(source, &scratch, dump).await?).await?;
+        // After a refusal, rehearsing the cut-over would only repeat it.
+        if answers.refusals.is_empty() {
+            let Postponed { removals, additions } = schema::postponed(source).await?;
+            answers.refusals = schema::attempt(&scratch, &[removals, additions].concat()).await?.refusals;
+        }
         scratch.client.batch_execute("ROLLBACK").await?;
         anyhow::Ok(answers)
     };

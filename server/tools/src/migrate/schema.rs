@@ -65,7 +65,8 @@ const PROPERTIES: &str = "
     ) AS steps (step, statement) ORDER BY step";
 
 /// Selects the [`Postponed`] objects: the statement that removes one, or NULL, and the statements that bring it back.
-/// The rows are in the order of the latter. `{USER}` stands for the condition on the schema `n`.
+/// The rows are in the order of the latter: a partition's trigger gets its mode after its parent's, and event triggers
+/// come last. `{USER}` stands for the condition on the schema `n`.
 const POSTPONED: &str = "
     WITH modes (letter, clause) AS (
         VALUES ('O', 'ENABLE'), ('D', 'DISABLE'), ('A', 'ENABLE ALWAYS'), ('R', 'ENABLE REPLICA')),
@@ -86,14 +87,15 @@ const POSTPONED: &str = "
                 || quote_literal(obj_description(oid, 'pg_constraint'))] FROM checks
         UNION ALL SELECT 2, format('DROP TRIGGER IF EXISTS %I ON %s', tgname, own), ARRAY[pg_get_triggerdef(oid)]
             FROM triggers WHERE tgparentid = 0
-        UNION ALL SELECT 3, NULL, ARRAY[
-            CASE WHEN letter <> 'O' THEN format('ALTER TABLE ONLY %s %s TRIGGER %I', own, clause, tgname) END,
+        UNION ALL SELECT 3 + (SELECT count(*) FROM pg_partition_ancestors(own)), NULL, ARRAY[
+            CASE WHEN letter <> coalesce((SELECT p.tgenabled::text FROM pg_trigger p WHERE p.oid = t.tgparentid), 'O')
+                 THEN format('ALTER TABLE %s %s TRIGGER %I', own, clause, tgname) END,
             format('COMMENT ON TRIGGER %I ON %s IS ', tgname, own) || quote_literal(obj_description(oid, 'pg_trigger'))]
-            FROM triggers JOIN modes ON letter = tgenabled::text
-        UNION ALL SELECT 4, format('ALTER EVENT TRIGGER %I DISABLE', evtname),
+            FROM triggers t JOIN modes ON letter = tgenabled::text
+        UNION ALL SELECT NULL, format('ALTER EVENT TRIGGER %I DISABLE', evtname),
             ARRAY[format('ALTER EVENT TRIGGER %I %s', evtname, clause)]
             FROM pg_event_trigger JOIN modes ON letter = evtenabled::text
-    ) AS steps (step, removal, additions) ORDER BY step, 1";
+    ) AS steps (step, removal, additions) ORDER BY step NULLS LAST, 1";
 
 /// Selects the statements that drop everything in the current database.
 const DROPS: &str = "
@@ -117,9 +119,10 @@ pub(super) enum Passwords {
 impl Passwords {
     pub async fn between(source: &Source, cluster: &Client) -> anyhow::Result<Passwords> {
         let readable = "SELECT '' WHERE has_table_privilege('pg_authid', 'SELECT')";
+        let stored = "SELECT '' FROM pg_authid WHERE rolpassword IS NOT NULL";
         Ok(if texts(&source.client, readable).await?.is_empty() {
             Passwords::Unreadable
-        } else if texts(cluster, "SELECT '' FROM pg_authid WHERE rolpassword IS NOT NULL").await?.is_empty() {
+        } else if texts(cluster, stored).await?.is_empty() && !texts(&source.client, stored).await?.is_empty() {
             Passwords::Unused
         } else {
             Passwords::Copied
@@ -213,12 +216,12 @@ pub(super) struct Answers {
     pub notices: Vec<String>,
 }
 
-/// Begins a transaction, and runs `statements` in it. A statement that fails is undone, and the others go on.
+/// Runs `statements` in the open transaction. A statement that fails is undone, and the others go on.
 pub(super) async fn attempt(target: &Target, statements: &[Statement]) -> anyhow::Result<Answers> {
     /// A dump hides notices, which name the indexes and parameters that have no effect.
     const NEXT: &str = "RELEASE statement; SET client_min_messages = notice; SAVEPOINT statement";
     let mut answers = Answers::default();
-    target.client.batch_execute("BEGIN; SAVEPOINT statement").await?;
+    target.client.batch_execute("SAVEPOINT statement").await?;
     for Statement { sql, summary } in statements {
         target.take_notices();
         let Err(error) = target.client.batch_execute(sql).await else {
@@ -247,6 +250,7 @@ pub(super) async fn commit(
     state: &State,
     may_skip: bool,
 ) -> anyhow::Result<()> {
+    target.client.batch_execute("BEGIN").await?;
     let refusals = attempt(target, statements).await?.refusals;
     if !may_skip && !refusals.is_empty() {
         target.client.batch_execute("ROLLBACK").await?;

@@ -1,6 +1,6 @@
 //! The connections of a migration: to the source, to the cluster, and to the target database in it.
 
-use std::{sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use anyhow::{Context, bail, ensure};
 use kv::{Clock, MonotonicClock};
@@ -56,6 +56,12 @@ pub(super) fn is_transient(error: &anyhow::Error) -> bool {
     })
 }
 
+/// Returns whether an error says that no server listens at an address.
+pub(super) fn is_unreachable(error: &anyhow::Error) -> bool {
+    let mut causes = error.chain().filter_map(|cause| cause.downcast_ref::<io::Error>());
+    causes.any(|cause| matches!(cause.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::TimedOut))
+}
+
 /// Returns a short name for a text: 16 hexadecimal digits of its SHA-256.
 pub(super) fn digest(text: &str) -> String {
     hex::encode(&Sha256::digest(text)[..8])
@@ -97,7 +103,7 @@ fn add_defaults(connection: &mut ConnectionString, is_wanted: impl Fn(&str) -> b
 }
 
 /// Parses a connection string of the source, and fills in its defaults.
-pub(super) fn source_connection(dsn: &str) -> anyhow::Result<ConnectionString> {
+fn source_connection(dsn: &str) -> anyhow::Result<ConnectionString> {
     let mut connection = ConnectionString::parse(dsn)?;
     add_defaults(&mut connection, |_| true);
     if connection.get("hostaddr").is_none() {
@@ -138,6 +144,15 @@ impl Source {
         connection.set("user", row.try_get::<_, String>(1)?);
         connection.set("dbname", database.clone());
         Ok(Source { client, connection, database, major_version, id: row.try_get(3)? })
+    }
+
+    /// Returns how the cluster's nodes reach the source: by `dsn`, or else as this command does.
+    pub fn connection_for_nodes(&self, dsn: Option<&str>) -> anyhow::Result<ConnectionString> {
+        let Some(dsn) = dsn else { return Ok(self.connection.clone()) };
+        let mut connection = source_connection(dsn).context("--nodes-from")?;
+        connection.set("dbname", self.database.clone());
+        set_default(&mut connection, "user", self.connection.get("user").unwrap_or_default());
+        Ok(connection)
     }
 
     /// Waits for the statements that an earlier run of the migration `name` has left running at the source.
