@@ -169,6 +169,8 @@ impl Scheduler {
             match log.step().await {
                 Ok(()) => location_has_failed = false,
                 Err(error) if is_gap(&error) => return error,
+                // The end of the term is no failure. `serve` notices it, and drops this future.
+                Err(_) if !term.is_current().await.unwrap_or(true) => std::future::pending().await,
                 Err(error) => {
                     let is_of_location = !error.is::<SqlError>() && !error.is::<kv::PdError>();
                     if is_of_location && std::mem::replace(&mut location_has_failed, true) {

@@ -105,10 +105,12 @@ impl Storage {
         self.put_json(RESERVATION, &Reservation { format: FORMAT, cluster }).await
     }
 
-    /// Returns the location for use by the schedule of the cluster `cluster`, which must have reserved it.
+    /// Returns the location for use by the schedule of the cluster `cluster`, which must have reserved it. Fails
+    /// unless it can be written, so that no node reads a backlog of changes in vain.
     pub(super) async fn for_schedule(self, cluster: u64) -> anyhow::Result<Storage> {
         self.require_reservation().await?;
         self.check_cluster(cluster).await?;
+        self.put_json(RESERVATION, &Reservation { format: FORMAT, cluster }).await?;
         Ok(Storage { needs_reservation: true, ..self })
     }
 
