@@ -1,4 +1,4 @@
-"""Backup, verify and restore through s3://, gs:// and az://, against servers on loopback.
+"""Backups, a schedule with its retention, and restores through s3://, gs:// and az://, against servers on loopback.
 
     ./dev compat buckets
 
@@ -19,6 +19,7 @@ import tempfile
 import time
 
 from tests.harness import pgbench
+from tests.harness.checks import wait_for
 from tests.harness.servers import READY_SECONDS, FlareDB, free_ports
 
 AZURITE = "azurite@3.35.0"
@@ -60,6 +61,21 @@ def start_buckets(stack, folder):
     run("rclone", "mkdir", ":azureblob:backups", "--azureblob-use-emulator", "--azureblob-endpoint", f"{blob}/devstoreaccount1")
 
 
+def scheduled_change(source, place):
+    """Lets a schedule delete its first backup, and log a change after its last one."""
+    def status(*verb):
+        return json.loads(subprocess.run(source.command(0, "backup", "schedule", *verb), check=True, capture_output=True).stdout)
+
+    status("set", "--to", place, "--every", "1s", "--keep", "1s", "--log-every", "500ms")
+    first, _ = wait_for("a scheduled backup", READY_SECONDS, lambda: status("show")["restorable_from"])
+    wait_for("its deletion", READY_SECONDS, lambda: status("show")["restorable_from"] > first)
+    status("set", "--to", place, "--log-every", "500ms")
+    pgbench.execute(source, "UPDATE pgbench_accounts SET bid = bid + 1 WHERE aid % 1000 = 0")
+    now = time.strftime("%Y-%m-%dT%H:%M:%S.000Z", time.gmtime(time.time() + 1))
+    wait_for("the log", READY_SECONDS, lambda: status("show")["restorable_to"] > now)
+    status("remove")
+
+
 def main():
     argparse.ArgumentParser(prog="./dev compat buckets", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter).parse_args()
     if len(sys.argv) > 1 or not shutil.which("rclone"):
@@ -72,6 +88,7 @@ def main():
         for scheme in ("s3", "gs", "az"):
             place = f"{scheme}://backups/by/{scheme}"
             run(*source.command(0, "backup", "--to", place))
+            scheduled_change(source, place)
             run(source.binary, "backup", "verify", "--from", place)
             with FlareDB(folder / scheme, pinned=False, count=1) as target:
                 run(*target.command(0, "restore", "--from", place))

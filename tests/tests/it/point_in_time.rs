@@ -65,6 +65,8 @@ async fn next_restorable_time(node: &Node) -> String {
 fn files(place: &Path, folder: &str) -> Vec<String> {
     let names = fs::read_dir(place.join(folder)).unwrap().map(|entry| entry.unwrap().file_name());
     let mut paths = Vec::from_iter(names.map(|name| format!("{folder}/{}", name.display())));
+    // A file has `#` in its name while it is being written.
+    paths.retain(|path| !path.contains('#'));
     paths.sort();
     paths
 }
@@ -90,6 +92,8 @@ async fn a_wrong_delete_is_undone_from_an_encrypted_log() {
     let mut store = public_kv::connect(from).await.unwrap();
     public_kv::create(&mut store, "cache", NamespaceMode::Strong).await;
     public_kv::write(&mut store, "cache", &[("k", Some("v"))]).await.unwrap();
+    next_restorable_time(from).await;
+    let changes = files(&place, "changes").pop().unwrap();
     let (expected, time) = (rows(&old, CONTENTS).await, next_restorable_time(from).await);
     rows(&old, "DELETE FROM people; DROP TABLE loaded").await;
     next_restorable_time(from).await;
@@ -102,7 +106,8 @@ async fn a_wrong_delete_is_undone_from_an_encrypted_log() {
     assert!(refusal("2020-01-01").contains("restorable: ") && refusal("2200-01-01").contains("no change log follows"));
     let without_key = output(to.command("restore").arg("--from").arg(&place));
     assert!(without_key.unwrap_err().to_string().contains("--key-file"));
-    let (changes, segment) = (files(&place, "changes").remove(0), files(&place, "log").remove(1));
+    let since = &changes["changes/".len()..][..20];
+    let segment = files(&place, "log").into_iter().find(|path| path.starts_with(&format!("log/{since}"))).unwrap();
     for (path, is_missing) in [(changes, false), (segment, true)] {
         let content = fs::read(place.join(&path)).unwrap();
         match is_missing {
@@ -127,49 +132,60 @@ async fn a_wrong_delete_is_undone_from_an_encrypted_log() {
     assert_eq!(rows(&connect(&(from.connection() + " dbname=before")).await.unwrap(), CONTENTS).await, expected);
 }
 
+fn set_schedule(node: &Node, place: &Path, options: &[&str]) {
+    let mut command = node.command("backup");
+    output(command.args(["schedule", "set", "--log-every", "100ms"]).args(options).arg("--to").arg(place)).unwrap();
+}
+
+fn verify(place: &Path, time: &str) -> Result<String> {
+    output(Command::new(binary()).args(["backup", "verify", "--to-time", time, "--from"]).arg(place))
+}
+
+/// Hides the location until that is reported, and with `is_long` until the GC safe point has passed the log. Returns a
+/// time during the outage.
+async fn outage(node: &Node, place: &Path, is_long: bool) -> String {
+    let (logged, away) = (next_restorable_time(node).await, place.with_extension("away"));
+    fs::rename(place, &away).unwrap();
+    status_when(node, "the outage is reported", |status| status["error"].is_string()).await;
+    let client = node.connect().await.unwrap();
+    let time = rows(&client, "INSERT INTO t VALUES (1) RETURNING clock_timestamp()").await;
+    if is_long {
+        let read = format!("SELECT * FROM t AS OF SYSTEM TIME '{time}'");
+        let is_collected = || async { client.batch_execute(&read).await.err().context("still readable") };
+        wait::until("old versions are collected", READY_LIMIT, is_collected).await;
+    }
+    fs::rename(&away, place).unwrap();
+    next_restorable_time(node).await;
+    verify(place, &logged).unwrap();
+    time
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_outage_is_caught_up_or_shown_as_a_gap_and_old_backups_expire() {
-    let cluster = Cluster::launch_with(1, &["--gc-retention", "1"], false);
+    let mut cluster = Cluster::launch_with(1, &["--gc-retention", "1"], false);
     cluster.wait_ready().await;
-    let (node, place, away) = (&cluster.nodes()[0], cluster.dir().join("backups"), cluster.dir().join("away"));
-    let set = |options: &[&str]| {
-        let mut command = node.command("backup");
-        output(command.args(["schedule", "set", "--log-every", "100ms"]).args(options).arg("--to").arg(&place)).unwrap()
-    };
-    let verify =
-        |time: &str| output(Command::new(binary()).args(["backup", "verify", "--to-time", time, "--from"]).arg(&place));
-    let client = node.connect().await.unwrap();
-    rows(&client, "CREATE TABLE t (v int)").await;
-    // Hides the location: until that is reported if the log is held, or else until the GC safe point has passed the log.
-    // Returns a time during the outage.
-    let outage = async |is_held: bool| {
-        let logged = next_restorable_time(node).await;
-        fs::rename(&place, &away).unwrap();
-        status_when(node, "the outage is reported", |status| status["error"].is_string()).await;
-        let time = rows(&client, "INSERT INTO t VALUES (1) RETURNING clock_timestamp()").await;
-        if !is_held {
-            let read = format!("SELECT * FROM t AS OF SYSTEM TIME '{time}'");
-            let is_collected = || async { client.batch_execute(&read).await.err().context("still readable") };
-            wait::until("old versions are collected", READY_LIMIT, is_collected).await;
-        }
-        fs::rename(&away, &place).unwrap();
-        next_restorable_time(node).await;
-        verify(&logged).unwrap();
-        time
-    };
+    let (node, place) = (&cluster.nodes()[0], cluster.dir().join("backups"));
+    rows(&node.connect().await.unwrap(), "CREATE TABLE t (v int)").await;
+    set_schedule(node, &place, &[]);
+    next_restorable_time(node).await;
+    // The restart ends the backup's snapshot, so that only the schedule holds garbage collection back.
+    cluster.kill(0);
+    cluster.start(0);
+    cluster.wait_ready().await;
+    let node = &cluster.nodes()[0];
+    verify(&place, &outage(node, &place, false).await).unwrap();
 
-    set(&[]);
-    verify(&outage(true).await).unwrap();
-    set(&["--catch-up", "300ms"]);
-    assert!(verify(&outage(false).await).unwrap_err().to_string().contains("gap"));
+    set_schedule(node, &place, &["--catch-up", "300ms"]);
+    assert!(verify(&place, &outage(node, &place, true).await).unwrap_err().to_string().contains("gap"));
     let status = status_when(node, "the error ends", |status| status["error"].is_null()).await;
     assert!(status["last_gap_at"].as_str().unwrap() < status["restorable_from"].as_str().unwrap());
 
     let first = [files(&place, "manifests").remove(0), files(&place, "log").remove(0)];
-    set(&["--every", "1s", "--keep", "1s"]);
+    set_schedule(node, &place, &["--every", "1s", "--keep", "1s"]);
     let are_gone = || async { first.iter().all(|path| !place.join(path).exists()).then_some(()).context("not yet") };
     wait::until("the first backup expires", READY_LIMIT, are_gone).await;
-    let time = next_restorable_time(node).await;
+    set_schedule(node, &place, &[]);
+    verify(&place, &next_restorable_time(node).await).unwrap();
     output(node.command("backup").args(["schedule", "remove"])).unwrap();
-    verify(&time).unwrap();
+    assert!(output(node.command("backup").args(["schedule", "show"])).is_err());
 }

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fs, path::Path, time::SystemTime};
 
 use anyhow::{Context, ensure};
 use tests::{
-    cluster::{Cluster, READY_LIMIT, refusal, rows},
+    cluster::{Cluster, READY_LIMIT, output, refusal, rows},
     wait,
 };
 
@@ -42,6 +42,8 @@ async fn finalize_to(cluster: &Cluster, version: u32) {
     for (_, statement) in GATED.iter().filter(|(since, _)| *since >= version) {
         assert_eq!(refusal(&client, statement).await, "55000", "{statement}");
     }
+    let schedule = output(cluster.nodes()[0].command("backup").args(["schedule", "set", "--to"]).arg(cluster.dir()));
+    assert!(schedule.unwrap_err().to_string().contains("needs cluster version 3"));
     wait::until("the upgrade is finalized", READY_LIMIT, || async {
         let answer = cluster.nodes()[0].ctl(&["cluster", "finalize-upgrade"])?;
         ensure!(answer["cluster_version"] == version, "PD knows no new build yet");
