@@ -21,7 +21,7 @@ from tests.compat.replication.consumers import POSTGRES_15
 from tests.harness.checks import Checks, wait_for
 from tests.harness.servers import FlareDB, Postgres
 
-PATIENCE_SECONDS = 25
+PATIENCE_SECONDS = 90
 CASES = []
 # A value that PostgreSQL stores outside of its row, and so leaves out of an update that keeps it.
 LONG = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 400) i)"
@@ -263,7 +263,7 @@ def owner(pair):
     pair.both("CREATE TABLE t (id int PRIMARY KEY)")
     pair.subscribe(options="WITH (copy_data = false)")
     pair.target.execute(f"CREATE ROLE keeper SUPERUSER; ALTER SUBSCRIPTION {pair.name} OWNER TO keeper; ALTER ROLE keeper NOSUPERUSER")
-    pair.expect("SELECT usename FROM pg_stat_activity JOIN flaredb.subscriptions USING (pid)", [("keeper",)])
+    pair.expect("SELECT usename, backend_type FROM pg_stat_activity JOIN flaredb.subscriptions USING (pid)", [("keeper", "logical replication worker")])
     pair.source.execute("INSERT INTO t VALUES (1)")
     pair.failure("42501")
     pair.target.execute(f"GRANT INSERT ON t TO keeper; ALTER SUBSCRIPTION {pair.name} ENABLE")

@@ -72,7 +72,7 @@ pub(super) async fn run(
         database: identity.database.clone(),
         parameters: SETTINGS.into_iter().chain(own).map(|(name, value)| (name.into(), value.into())).collect(),
         client_address: identity.address.to_string(),
-        is_replication: false,
+        ..Startup::default()
     };
     let answer = async {
         let permit = server.console.sql_sessions.clone().acquire_owned().await.map_err(ApiError::unavailable)?;

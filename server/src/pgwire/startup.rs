@@ -155,6 +155,7 @@ pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
         parameters: settings.map(|(name, value)| (name.clone(), value.clone())).collect(),
         client_address: address.to_string(),
         is_replication,
+        is_subscription_worker: false,
     };
     let mut session = gateway.connect(startup)?;
     let secret = secret(hello.protocol_number_minor);

@@ -102,6 +102,7 @@ struct ClientConnection {
     /// ADDRESS:PORT; empty if unknown.
     address: String,
     is_replication: bool,
+    is_subscription_worker: bool,
 }
 
 /// A read-only transaction that keeps an exported snapshot from garbage collection.
@@ -236,6 +237,7 @@ impl Backends {
             client: ClientConnection {
                 address: startup.client_address.clone(),
                 is_replication: startup.is_replication,
+                is_subscription_worker: startup.is_subscription_worker,
             },
             started_us: now_us,
             noted_settings: Mutex::default(),
@@ -324,6 +326,11 @@ impl Backend {
     /// Returns whether the session is a replication connection.
     pub fn is_walsender(&self) -> bool {
         self.client.is_replication
+    }
+
+    /// Returns whether the session is neither a replication connection nor the worker of a subscription.
+    pub fn is_client_backend(&self) -> bool {
+        !self.client.is_replication && !self.client.is_subscription_worker
     }
 
     /// Lets other sessions import the snapshot of the read-only transaction `snapshot`, instead of an earlier one.
@@ -583,6 +590,7 @@ impl Backend {
             application_name: activity.application_name.clone(),
             client_address: self.client.address.clone(),
             is_walsender: self.client.is_replication,
+            is_subscription_worker: self.client.is_subscription_worker,
             exported_snapshot: activity.exported_snapshot.as_ref().map_or(0, |snapshot| snapshot.0.start_ts().0),
             started_us: self.started_us,
             state: activity.state as i32,

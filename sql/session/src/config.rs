@@ -41,6 +41,8 @@ pub struct Startup {
     pub client_address: String,
     /// Whether the client asks for a logical replication connection (`replication=database`).
     pub is_replication: bool,
+    /// Whether the session is the worker of a subscription, and has no client.
+    pub is_subscription_worker: bool,
 }
 
 /// How clients reach a node. Sessions show it in settings such as `port`.

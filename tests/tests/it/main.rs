@@ -36,6 +36,7 @@ mod security;
 mod sessions;
 mod slots;
 mod stale_reads;
+mod subscription;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod survival;
 mod tidy;

@@ -29,6 +29,8 @@ const GATED: &[(u32, &str)] = &[
     (3, "SELECT lo_create(0)"),
     (3, "SELECT pg_logical_emit_message(true, 'prefix', 'content')"),
     (3, "CREATE PUBLICATION inserts FOR TABLE t WITH (publish = 'insert')"),
+    (3, "CREATE SUBSCRIPTION later CONNECTION '' PUBLICATION p WITH (connect = false)"),
+    (3, "SELECT pg_replication_origin_create('elsewhere')"),
     (3, "CREATE OPERATOR FAMILY hashes USING hash"),
     (3, "CREATE EXTENSION ltree"),
     (3, "SELECT xmin FROM t"),

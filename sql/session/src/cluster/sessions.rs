@@ -71,6 +71,14 @@ fn state(session: &SessionStatus) -> Datum {
     })
 }
 
+fn backend_type(session: &SessionStatus) -> &'static str {
+    match session {
+        SessionStatus { is_walsender: true, .. } => "walsender",
+        SessionStatus { is_subscription_worker: true, .. } => "logical replication worker",
+        _ => "client backend",
+    }
+}
+
 fn query(session: &SessionStatus) -> Datum {
     text(String::from_utf8_lossy(&session.query))
 }
@@ -116,7 +124,7 @@ pub(super) fn activity(
             ("wait_event", wait_event.map_or(Datum::Null, |(_, event)| text(event))),
             ("state", state(session)),
             ("query", query(session)),
-            ("backend_type", text(if session.is_walsender { "walsender" } else { "client backend" })),
+            ("backend_type", text(backend_type(session))),
         ];
         let hidden = [("query", text("<insufficient privilege>"))];
         rows.push(&[&public[..], if sees(catalog, session) { &private } else { &hidden }].concat());

@@ -67,9 +67,9 @@ impl Gateway {
         }
         let id = database.id;
         let session = Session::new(Arc::clone(self), Arc::clone(catalog), (&startup, role.oid, database))?;
-        // As in PostgreSQL, the limits of roles and databases leave replication connections out.
-        let of_role = self.backends().count(|backend| backend.role == role.oid && !backend.is_walsender());
-        let of_database = self.backends().count(|backend| backend.database.id == id && !backend.is_walsender());
+        // As in PostgreSQL, the limits of roles and databases leave replication connections and workers out.
+        let of_role = self.backends().count(|backend| backend.role == role.oid && backend.is_client_backend());
+        let of_database = self.backends().count(|backend| backend.database.id == id && backend.is_client_backend());
         for (kind, name, limit, sessions) in [
             ("role", &role.name, role.connection_limit, of_role),
             ("database", name, current.roles().database_limit(id), of_database),

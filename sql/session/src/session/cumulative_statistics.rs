@@ -174,6 +174,10 @@ impl Session {
     /// Evaluates the function `pg_stat_get_<what>`. Returns NULL for a statistic that is not tracked.
     pub(super) async fn statistic(&mut self, what: &str, arguments: &[Datum]) -> SqlResult<Datum> {
         let oid = match arguments {
+            _ if what == "subscription_stats" => {
+                let error = SqlError::unsupported("the function pg_stat_get_subscription_stats");
+                return Err(error.with_hint("Read the view pg_stat_subscription_stats."));
+            }
             [Datum::Oid(oid)] => *oid,
             [] if what == "snapshot_timestamp" => {
                 let own = self.cumulative();

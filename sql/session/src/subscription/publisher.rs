@@ -7,6 +7,8 @@ use bytes::Bytes;
 use catalog::error::{SqlError, SqlResult, SqlState};
 use replication::Lsn;
 
+/// How long a worker waits for the publisher to end the sender of the former worker.
+const TERMINATION_WAIT_MS: u32 = 2000;
 /// The oldest major version of PostgreSQL whose catalog has the column lists and row filters of publications.
 const OLDEST_VERSION: u32 = 15;
 /// The first major version of PostgreSQL that can publish generated columns.
@@ -176,6 +178,21 @@ impl Publisher {
     pub async fn end_copy(&mut self, slot: &str) -> SqlResult<()> {
         self.query("COMMIT", "finish transaction on publisher").await?;
         self.drop_slot(slot).await
+    }
+
+    /// Ends the process `former_pid` if it still holds the slot, and returns the id of this connection's process. The
+    /// publisher would wait for `wal_sender_timeout` if the former worker's node has vanished without closing its socket.
+    pub async fn replace_sender(&mut self, slot: &str, former_pid: u32) -> SqlResult<u32> {
+        let sql = format!(
+            "SELECT pg_catalog.pg_terminate_backend(active_pid, {TERMINATION_WAIT_MS}) \
+             FROM pg_catalog.pg_replication_slots WHERE slot_name = {} AND active_pid = {former_pid}",
+            literal(slot)
+        );
+        if let Err(error) = self.connection.query(&sql).await {
+            tracing::info!(slot, former_pid, %error, "the former sender of a subscription was not terminated");
+        }
+        let rows = self.query("SELECT pg_catalog.pg_backend_pid()", "start WAL streaming").await?;
+        Ok(rows.first().and_then(|row| field(row, 0).parse().ok()).unwrap_or(0))
     }
 
     /// Starts the stream of the transactions that commit at or after `start`.

@@ -101,6 +101,9 @@ pub(crate) struct Activity {
     /// When `lag_us` was measured.
     #[prost(uint64, tag = "7")]
     pub measured_us: u64,
+    /// The publisher's process that sent the last stream; 0 if there has been none.
+    #[prost(uint32, tag = "8")]
+    pub sender_pid: u32,
 }
 
 /// An error that has stopped a worker or a table's first copy.

@@ -96,6 +96,8 @@ const PURE: &[&str] = &[
     "sql/session/src/ddl/split_keys.rs",
     "sql/session/src/ddl/check.rs",
     "sql/session/src/ddl/locks.rs",
+    "sql/session/src/ddl/subscription.rs",
+    "sql/session/src/subscription/stream.rs",
     "sql/catalog/src/table_locks/mode.rs",
     "sql/catalog/src/table_locks/record.rs",
     "server/src/pgwire/guard",

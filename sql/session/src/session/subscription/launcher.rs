@@ -145,6 +145,7 @@ impl Gateway {
             user: self.known_catalog().roles().name_of(*owner),
             database: database.name.clone(),
             parameters: vec![("application_name".to_owned(), object.name.clone())],
+            is_subscription_worker: true,
             ..Startup::default()
         };
         let catalog = Arc::clone(self.leased_catalog()?);

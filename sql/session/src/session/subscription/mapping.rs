@@ -14,13 +14,15 @@ use catalog::{
 };
 use parking_lot::Mutex;
 use pg::{AnalyzerCatalog, Event, Operation, PartitionRouter, Timing, Trigger};
-use table::{expression::Expression, write::Target};
+use table::{
+    expression::{Check, Expression},
+    write::Target,
+};
 
 use crate::subscription::stream::RemoteRelation;
 
 /// A remote table's local counterpart, as of one version of the catalog.
 pub(super) struct Mapping {
-    pub remote: Arc<RemoteRelation>,
     pub table: Table,
     /// For each remote column, its position in `table`.
     pub positions: Vec<usize>,
@@ -38,6 +40,13 @@ pub(super) struct Mapping {
 pub(super) enum ColumnDefault {
     Sequence(Sequence),
     Expression(Box<Expression>),
+}
+
+impl ColumnDefault {
+    /// Returns whether the default calls a volatile function of a user, which must see the earlier writes.
+    fn sees_writes(&self) -> bool {
+        matches!(self, ColumnDefault::Expression(expression) if expression.calls_users() && expression.is_volatile())
+    }
 }
 
 /// A local table that stores the rows of a remote one.
@@ -143,7 +152,7 @@ pub(super) fn check_privileges(
 
 impl Mapping {
     /// Maps a remote table to the local `table`. Fails with 55000 if that lacks a column.
-    pub fn new(catalog: &CatalogSnapshot, remote: &Arc<RemoteRelation>, table: &Table) -> SqlResult<Self> {
+    pub fn new(catalog: &CatalogSnapshot, remote: &RemoteRelation, table: &Table) -> SqlResult<Self> {
         let positions = positions(table, remote.columns.iter().map(|column| &*column.name))?;
         let mut members = catalog.with_partitions(table.id);
         members.retain(|member| member.family.partitioned_by.is_none());
@@ -156,13 +165,13 @@ impl Mapping {
             let destination = Destination::new(member, (remote, table, &positions), triggers)?;
             destinations.insert(oids::of(member.id), Arc::new(destination));
         }
-        let is_observed = table.family.callable.has_session_expression()
+        let defaults = defaults(catalog, table, &positions)?;
+        let is_observed = defaults.iter().any(|(_, default)| default.sees_writes())
             || destinations
                 .values()
-                .any(|own| own.triggers.is_some() || own.table().family.callable.has_session_expression());
+                .any(|own| own.triggers.is_some() || own.target.checks.iter().any(Check::sees_writes));
         Ok(Mapping {
-            defaults: defaults(catalog, table, &positions)?,
-            remote: Arc::clone(remote),
+            defaults,
             table: Arc::clone(table),
             positions,
             destinations,
