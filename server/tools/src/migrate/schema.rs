@@ -29,14 +29,15 @@ const ROLES: &str = "
     SELECT rolname::text, format('COMMENT ON ROLE %I IS %L', rolname, description)
     FROM pg_roles r JOIN pg_shdescription ON objoid = r.oid AND classoid = 'pg_authid'::regclass";
 
-/// Selects the memberships: the role, its member, and the statement that grants it.
+/// Selects the memberships: the role, its member, and the statement that grants it. The statement has the options of
+/// PostgreSQL 16 only where they change the meaning, so that FlareDB refuses it then.
 const MEMBERSHIPS: &str = "
-    SELECT r.rolname::text, m.rolname::text, format('GRANT %I TO %I', r.rolname, m.rolname)
-           || CASE WHEN admin_option THEN ' WITH ADMIN OPTION' ELSE '' END
+    SELECT r.rolname::text, m.rolname::text, concat(format('GRANT %I TO %I', r.rolname, m.rolname),
+        ' WITH ' || nullif(concat_ws(', ', CASE WHEN admin_option THEN 'ADMIN OPTION' END,
+            'INHERIT ' || nullif(to_jsonb(a)->>'inherit_option', m.rolinherit::text),
+            'SET ' || nullif(to_jsonb(a)->>'set_option', 'true')), ''))
     FROM pg_auth_members a JOIN pg_roles r ON r.oid = roleid JOIN pg_roles m ON m.oid = member
-    WHERE m.rolname !~ '^pg_' AND (to_jsonb(a)->>'inherit_option' = 'true' OR to_jsonb(a)->>'set_option' = 'true'
-                                   OR NOT to_jsonb(a) ? 'set_option')
-    ORDER BY 1, 2";
+    WHERE m.rolname !~ '^pg_' ORDER BY 1, 2";
 
 /// Selects the settings of roles and of this database: the role or NULL, whether the setting is the database's, its
 /// name, and its value as SET takes it. A list of names is stored with the quotes that SET needs.
