@@ -10,6 +10,8 @@ import argparse
 import concurrent.futures
 import contextlib
 import pathlib
+import shutil
+import subprocess
 import sys
 import tempfile
 import traceback
@@ -36,12 +38,22 @@ class LogicalPostgres(Postgres):
 
     def __enter__(self):
         super().__enter__()
+        self.serve_tls()
         self.sql("ALTER SYSTEM SET wal_level = logical")
         self.sql("ALTER SYSTEM SET wal_retrieve_retry_interval = 200")
         for limit in ("max_wal_senders", "max_replication_slots", "max_logical_replication_workers", "max_worker_processes"):
             self.sql(f"ALTER SYSTEM SET {limit} = 40")
         self.crash()
         return self
+
+    def serve_tls(self):
+        """Makes a certificate for 127.0.0.1, which is its own authority. It takes effect at the next start."""
+        key, self.certificate = self.folder / "primary" / "server.key", self.folder / "primary" / "server.crt"
+        command = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", key, "-out", self.certificate, "-subj", "/CN=publisher"]
+        extensions = ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE"]
+        subprocess.run(command + extensions, check=True, capture_output=True)
+        shutil.chown(key, self.folder.stat().st_uid)
+        self.sql("ALTER SYSTEM SET ssl = on")
 
 
 def rows(session, query):
@@ -285,6 +297,24 @@ def passwords(pair):
         pair.target.execute(create % "right")
     pair.source.execute("INSERT INTO t VALUES (1)")
     pair.expect("TABLE t", [(1,), (1,)])
+
+
+@case
+def tls(pair):
+    """A connection that cannot be verified is refused. FlareDB as the publisher has no certificate here."""
+    pair.both("CREATE TABLE t (id int)")
+    pair.source.execute("SET password_encryption = 'scram-sha-256'; CREATE ROLE bound LOGIN SUPERUSER PASSWORD 'right'; INSERT INTO t VALUES (1)")
+    has_tls = isinstance(pair.publisher, LogicalPostgres)
+    verified = f"sslmode=verify-full sslrootcert={pair.publisher.certificate} channel_binding=require" if has_tls else "sslmode=require"
+    with contextlib.suppress(psycopg.errors.ConnectionFailure):
+        pair.target.execute(f"CREATE SUBSCRIPTION s CONNECTION '{pair.conninfo} user=bound password=right {verified} host=localhost,localhost' PUBLICATION p")
+        raise AssertionError("an unverified server was accepted")
+    if has_tls:
+        pair.conninfo += f" user=bound password=right {verified}"
+        pair.subscribe()
+        pair.same("t")
+        pair.source.execute("INSERT INTO t VALUES (2)")
+        pair.same("t")
 
 
 def ask_for_passwords(publisher):

@@ -104,6 +104,8 @@ CREATE FUNCTION shop.items(d xml) RETURNS SETOF int LANGUAGE plpgsql
 CREATE PUBLICATION some_books FOR TABLE book (id, title) WHERE (id < 100), visit WITH (publish = 'insert', publish_via_partition_root);
 CREATE PUBLICATION whole_shop FOR TABLES IN SCHEMA shop WITH (publish = 'insert, truncate');
 COMMENT ON PUBLICATION some_books IS 'for the search';
+CREATE SUBSCRIPTION feed CONNECTION 'host=old password=''a b''' PUBLICATION "Books", prices WITH (connect = false, slot_name = NONE, binary);
+COMMENT ON SUBSCRIPTION feed IS 'from the old shop';
 CREATE FUNCTION reload() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN NOTIFY schema_changed; END$$;
 CREATE EVENT TRIGGER reload ON ddl_command_end WHEN TAG IN ('CREATE TABLE', 'COMMENT') EXECUTE FUNCTION reload();
 ALTER EVENT TRIGGER reload ENABLE ALWAYS;
@@ -183,6 +185,8 @@ def dumped(program, port, database):
 
 
 def new(port, database, script):
+    if "is there" in psql(port, "postgres", f"SELECT 'is there' FROM pg_database WHERE datname = '{database}';"):
+        psql(port, database, "DROP SUBSCRIPTION IF EXISTS feed;")
     psql(port, "postgres", f"DROP DATABASE IF EXISTS {database} WITH (FORCE);")
     psql(port, "postgres", f"CREATE DATABASE {database};")
     psql(port, database, script)

@@ -369,7 +369,7 @@ impl<'a> Batch<'a> {
             groups.entry(mode).or_default().insert(key, &own.destination);
         }
         for (mode, group) in groups {
-            let keys = Vec::from_iter(group.keys().map(|key| Bytes::clone(key)));
+            let keys = Vec::from_iter(group.keys().copied().cloned());
             let values = match (mode, &self.filling) {
                 (None, Some(filling)) => self.guard.block_on(Box::pin(filling.get_many(&keys)))??,
                 _ => {
