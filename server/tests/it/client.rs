@@ -53,7 +53,9 @@ impl Port {
             background: None,
             publishers: None,
         };
-        Self::open_on(node, config).await
+        let port = Self::open_on(node, config).await;
+        local.service.serve_gateway(port.sql_listener.gateway.get().expect("it has started").clone());
+        port
     }
 
     /// Opens a second SQL port on the same test database. It has its own instance of the SQL layer (`Gateway`).

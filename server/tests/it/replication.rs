@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use bytes::Buf;
 
-use crate::client::{Client, Message, Port, frame, kinds, parse, query, sync};
+use crate::{
+    client::{Client, Message, Port, frame, kinds, parse, query, sync},
+    tls::TlsPort,
+};
 
 const START: &str = "START_REPLICATION SLOT s LOGICAL 0/0 (proto_version '1', publication_names 'p')";
 
@@ -103,6 +106,20 @@ async fn a_replication_connection_needs_the_privilege() {
         "walsender"
     );
     assert_eq!(error(&mut session, "IDENTIFY_SYSTEM").await, "42601");
+}
+
+#[tokio::test]
+async fn a_stream_runs_over_tls() {
+    let tls = TlsPort::open(true).await;
+    let mut client = tls.client().await.expect("a handshake");
+    client.startup(&[("user", "postgres"), ("replication", "database")]).await;
+    client.until_ready().await;
+    client.run("CREATE TABLE t (b text); CREATE PUBLICATION p FOR TABLE t").await;
+    client.run("CREATE_REPLICATION_SLOT s LOGICAL pgoutput").await;
+    client.run("INSERT INTO t VALUES (repeat('x', 1000000))").await;
+    start(&mut client, START).await;
+    assert_eq!(transaction(&mut client).await.0, "BRIC");
+    assert_eq!(kinds(&stop(&mut client).await), "cCCZ");
 }
 
 #[tokio::test]

@@ -58,7 +58,7 @@ impl TlsPort {
     }
 
     /// Returns a client that has sent SSLRequest and completed the handshake, but has sent no startup message yet.
-    async fn client(&self) -> std::io::Result<Client> {
+    pub async fn client(&self) -> std::io::Result<Client> {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
         let mut stream = self.port.connect().await;
         stream.write_all(&SSL_REQUEST).await?;

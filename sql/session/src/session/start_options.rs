@@ -7,8 +7,8 @@ use super::ignored_settings::switch;
 use crate::config::Startup;
 
 impl Startup {
-    /// Parses the startup parameter `replication`, and returns whether it asks for logical replication. Fails with 0A000
-    /// if it asks for physical replication, and with 22023 for an invalid value.
+    /// Parses the startup parameter `replication`, and returns whether it asks for logical replication. Fails with
+    /// 0A000 if it asks for physical replication, and with 22023 for an invalid value.
     pub fn asks_for_replication(value: &str) -> SqlResult<bool> {
         match switch(value) {
             None if value == "database" => Ok(true),

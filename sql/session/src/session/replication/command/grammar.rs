@@ -33,8 +33,8 @@ const KEYWORDS: [&str; 18] = [
     "WAIT",
 ];
 
-/// The names and values of a command's options, in the order given.
-pub(super) type Options = Vec<(String, Option<String>)>;
+/// The name of a command's option, and its value if it has one.
+pub(super) type CommandOption = (String, Option<String>);
 
 /// A command of logical replication.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub(super) enum Command {
     IdentifySystem,
     CreateSlot(NewSlot),
     DropSlot { slot: String, wait: bool },
-    Start { slot: String, start: Lsn, options: Options },
+    Start { slot: String, start: Lsn, options: Vec<CommandOption> },
 }
 
 /// The arguments of CREATE_REPLICATION_SLOT.
@@ -140,7 +140,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses a list of options and its closing parenthesis.
-    fn options(&mut self, option: fn(&mut Self) -> SqlResult<(String, Option<String>)>) -> SqlResult<Options> {
+    fn options(&mut self, option: fn(&mut Self) -> SqlResult<CommandOption>) -> SqlResult<Vec<CommandOption>> {
         let mut options = vec![option(self)?];
         while self.accept(&Token::Symbol(',')) {
             if options.len() == MAX_OPTIONS {
@@ -152,12 +152,12 @@ impl<'a> Parser<'a> {
         self.expect(&Token::Symbol(')')).map(|()| options)
     }
 
-    fn plugin_option(&mut self) -> SqlResult<(String, Option<String>)> {
+    fn plugin_option(&mut self) -> SqlResult<CommandOption> {
         let name = self.name()?;
         Ok((name, self.accept_with(|token| if let Token::Text(value) = token { Some(value) } else { None })))
     }
 
-    fn slot_option(&mut self) -> SqlResult<(String, Option<String>)> {
+    fn slot_option(&mut self) -> SqlResult<CommandOption> {
         let name = match self.token()? {
             Token::Name(name) => name,
             Token::Keyword(keyword) => keyword.to_ascii_lowercase(),
@@ -171,7 +171,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses an option of a slot in the syntax of PostgreSQL 14 and earlier.
-    fn keyword_option(&mut self) -> Option<(String, Option<String>)> {
+    fn keyword_option(&mut self) -> Option<CommandOption> {
         let (name, value) = self.accept_with(|token| match token {
             Token::Keyword("EXPORT_SNAPSHOT") => Some(("snapshot", "export")),
             Token::Keyword("NOEXPORT_SNAPSHOT") => Some(("snapshot", "nothing")),
@@ -274,7 +274,7 @@ fn truncated(name: &str) -> &str {
 }
 
 /// Checks the options of a new logical slot, and returns what to do with its snapshot.
-fn snapshot_action(options: &[(String, Option<String>)]) -> SqlResult<SnapshotAction> {
+fn snapshot_action(options: &[CommandOption]) -> SqlResult<SnapshotAction> {
     let mut action = SnapshotAction::Export;
     for (at, (name, value)) in options.iter().enumerate() {
         if name == "reserve_wal" || options[..at].iter().any(|(earlier, _)| earlier == name) {

@@ -90,8 +90,8 @@ impl WalSender {
     /// Waits for the next messages to send. While the connection has no room for them, it only keeps the slot and the
     /// timers going. Cancel-safe.
     ///
-    /// Fails if the decoder or the slot fails, with 57014 or 57P01 if the session is interrupted, and with a fatal 08006
-    /// after `wal_sender_timeout` without feedback.
+    /// Fails if the decoder or the slot fails, with 57014 or 57P01 if the session is interrupted, and with a fatal
+    /// 08006 after `wal_sender_timeout` without feedback.
     pub async fn next(&mut self, has_room: bool) -> SqlResult<Vec<StreamMessage>> {
         loop {
             let now = self.clock.now();
@@ -111,8 +111,8 @@ impl WalSender {
         }
     }
 
-    /// Handles the content of a CopyData message from the client. Fails with 08P01 if it is malformed, and with 57014 or
-    /// 57P01 if the session is interrupted.
+    /// Handles the content of a CopyData message from the client. Fails with 08P01 if it is malformed, and with 57014
+    /// or 57P01 if the session is interrupted.
     pub fn receive(&mut self, data: &[u8]) -> SqlResult<()> {
         self.state.receive(data, self.clock.now())?;
         self.cancel.check()

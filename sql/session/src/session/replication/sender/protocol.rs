@@ -78,7 +78,7 @@ pub(super) struct StreamState {
     last_keepalive: (Lsn, Instant),
     last_reply: Instant,
     /// Whether the client has been asked for a reply since its last one.
-    awaits_reply: bool,
+    is_reply_requested: bool,
     /// Whether the client waits for a keepalive.
     owes_keepalive: bool,
 }
@@ -93,7 +93,7 @@ impl StreamState {
             confirmed: (confirmed, None),
             last_keepalive: (confirmed, now),
             last_reply: now,
-            awaits_reply: false,
+            is_reply_requested: false,
             owes_keepalive: true,
         }
     }
@@ -120,11 +120,11 @@ impl StreamState {
         let (position, (announced, announced_at)) = (self.progress.sent, self.last_keepalive);
         let pause = if position > announced { KEEPALIVE_PAUSE_MIN } else { KEEPALIVE_PAUSE_MAX };
         let is_late = self.timeout.is_some_and(|timeout| now.since(self.last_reply) >= timeout / 2);
-        let wants_reply = is_late && !self.awaits_reply;
+        let wants_reply = is_late && !self.is_reply_requested;
         if !(wants_reply || self.owes_keepalive || now.since(announced_at) >= pause) {
             return None;
         }
-        (self.last_keepalive, self.awaits_reply, self.owes_keepalive) = ((position, now), is_late, false);
+        (self.last_keepalive, self.is_reply_requested, self.owes_keepalive) = ((position, now), is_late, false);
         Some(StreamMessage::Keepalive { position, wants_reply })
     }
 
@@ -148,7 +148,7 @@ impl StreamState {
             b'h' => {}
             kind => return Err(violation(format!("unexpected message type \"{}\"", kind.escape_ascii())).fatal()),
         }
-        (self.last_reply, self.awaits_reply) = (now, false);
+        (self.last_reply, self.is_reply_requested) = (now, false);
         Ok(())
     }
 
