@@ -51,9 +51,12 @@ pub struct ChangeScan {
     /// The step between two rounds; `None` during a round.
     step: Option<Box<Step>>,
     /// The running round, which hands the step back.
-    round: Option<oneshot::Receiver<(Box<Step>, Result<(), Error>)>>,
+    round: Option<oneshot::Receiver<FinishedRound>>,
     _in_use: Option<TimestampGuard>,
 }
+
+/// A step after one of its rounds, with that round's outcome.
+type FinishedRound = (Box<Step>, Result<(), Error>);
 
 struct Step {
     client: Client,

@@ -162,32 +162,36 @@ fn column_blocks_agree_with_the_row_store_and_loads_survive() {
 
 #[test]
 fn replaying_the_change_feed_gives_the_tables() {
-    suite(
-        Kind::Feed,
-        &[
-            "elections",
-            "snapshots",
-            "versions collected",
-            "commits in one phase",
-            "locks of async commits",
-            "spilled transactions committed",
-            "spilled transactions rolled back",
-            "loaded ranges followed",
-            "changes replayed",
-            "mirrors compared",
-            "backlogs replayed",
-            "feed pages of hibernating regions",
-            "feed pages by ordinary routing",
-            "feed pages that are full",
-            "feed pages that end at a lock",
-        ],
-    );
+    // Other suites cover all faults. This one needs the changes of regions and leaders.
+    let wanted = [
+        "crashes",
+        "splits",
+        "merges",
+        "memberships",
+        "hand-overs",
+        "elections",
+        "snapshots",
+        "versions collected",
+        "commits in one phase",
+        "locks of async commits",
+        "spilled transactions committed",
+        "spilled transactions rolled back",
+        "loaded ranges followed",
+        "changes replayed",
+        "mirrors compared",
+        "backlogs replayed",
+        "feed pages of hibernating regions",
+        "feed pages by ordinary routing",
+        "feed pages that are full",
+        "feed pages that end at a lock",
+    ];
+    suite_of(Kind::Feed, seeds(), &wanted);
 }
 
 #[test]
 fn the_change_feed_follows_regions_that_pd_changes() {
     let wanted = ["crashes", "mirrors compared", "splits by PD", "memberships changed by PD", "leaders moved by PD"];
-    suite_of(Kind::FeedRebalance, (seeds() * 2 / 5).max(1), &wanted);
+    suite_of(Kind::FeedRebalance, seeds() * 2 / 5, &wanted);
 }
 
 #[test]
