@@ -1,7 +1,5 @@
 //! The rows of `pg_replication_slots`, `pg_stat_replication_slots` and `pg_stat_replication`.
 
-use std::net::SocketAddr;
-
 use catalog::{
     CatalogSnapshot,
     error::SqlResult,
@@ -18,7 +16,7 @@ use replication::Lsn;
 use super::{
     View,
     rows::number,
-    sessions::{sees, time},
+    sessions::{client_columns, sees, time},
 };
 use crate::replication_slots::{
     PLUGIN, SlotStatus,
@@ -88,12 +86,7 @@ pub(super) async fn senders(rows: &mut SystemTable, client: &kv::Client, catalog
             ("application_name", text(&session.application_name)),
         ]);
         if sees(catalog, session) {
-            let address: Option<SocketAddr> = session.client_address.parse().ok();
-            rows.amend(&[
-                ("client_addr", address.map_or(Datum::Null, |address| text(address.ip().to_string()))),
-                ("client_port", address.map_or(Datum::Null, |address| int4(address.port().into()))),
-                ("backend_start", time(session.started_us)),
-            ]);
+            rows.amend(&client_columns(session));
         }
         if catalog.acts_as(catalog.user(), READ_ALL_STATS) {
             progress(rows, session.sender);

@@ -103,7 +103,6 @@ pub(super) fn activity(
                 AdmissionWait::None => None,
             },
         };
-        let client: Option<SocketAddr> = session.client_address.parse().ok();
         let role = catalog.roles().named(&session.user).map(|role| role.oid);
         let public = [
             ("datid", Datum::Oid(oids::database(session.database_id))),
@@ -114,9 +113,6 @@ pub(super) fn activity(
             ("application_name", text(&session.application_name)),
         ];
         let private = [
-            ("client_addr", client.map_or(Datum::Null, |client| text(client.ip().to_string()))),
-            ("client_port", client.map_or(Datum::Null, |client| int4(client.port().into()))),
-            ("backend_start", time(session.started_us)),
             ("xact_start", time(session.transaction_started_us)),
             ("query_start", time(session.query_started_us)),
             ("state_change", time(session.state_changed_us)),
@@ -126,9 +122,20 @@ pub(super) fn activity(
             ("query", query(session)),
             ("backend_type", text(backend_type(session))),
         ];
+        let private = [&client_columns(session)[..], &private[..]].concat();
         let hidden = [("query", text("<insufficient privilege>"))];
-        rows.push(&[&public[..], if sees(catalog, session) { &private } else { &hidden }].concat());
+        rows.push(&[&public[..], if sees(catalog, session) { &private[..] } else { &hidden[..] }].concat());
     }
+}
+
+/// Returns the columns that say from where and when a session has connected.
+pub(super) fn client_columns(session: &SessionStatus) -> [(&'static str, Datum); 3] {
+    let client: Option<SocketAddr> = session.client_address.parse().ok();
+    [
+        ("client_addr", client.map_or(Datum::Null, |client| text(client.ip().to_string()))),
+        ("client_port", client.map_or(Datum::Null, |client| int4(client.port().into()))),
+        ("backend_start", time(session.started_us)),
+    ]
 }
 
 /// Returns whether the current user may see a session's activity.
