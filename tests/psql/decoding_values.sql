@@ -6,14 +6,15 @@ create table v (
   id int primary key, b bool, small int2, big int8, r real, d float8, n numeric, money numeric(8, 2), c char(4),
   s varchar(9), bytes bytea, day date, at timestamp(3), zoned timestamptz, span interval, u uuid, j json, jb jsonb,
   list int[], ip inet, during int4range, bits varbit, letter "char", lsn pg_lsn, long text);
-create table named (class regclass, types regtype[]);
+create type reference as (class regclass, n int);
+create table named (class regclass, types regtype[], inside reference, routine regproc, schema regnamespace);
 create publication p for table v, named;
 prepare fill as insert into v values ($1, true, -2, 1e18, 0.1, 1 / 3.0, 1.50, 1.5, 'ab', 'é', '\x00ff', '2024-02-29',
   '2024-02-29 01:02:03.5', '2024-02-29 01:02:03+00', '1 day 2 hours', 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11', '{"a":  1}',
   '{"a":  1}', '{1,NULL}', '10.0.0.1/8', '[1,5]', '101', 'x', '1/A', repeat('long', 100));
 execute fill(1);
 insert into v (id) values (2);
-insert into named values ('v', '{int4}');
+insert into named values ('v', '{int4,reference}', ('v', 1), 'changes', 'reader');
 select changes('p');
 execute fill(3);
 select changes('p', 'binary', 'true');

@@ -58,9 +58,9 @@ pub(crate) struct Encoder {
 impl Encoder {
     pub fn new(options: OutputOptions, settings: OutputSettings, catalog: CatalogSnapshot) -> Self {
         Encoder {
+            values: ValueWriter::new(settings, options.binary, catalog.clone()),
             relations: RelationCache { catalog, publications: options.publications, by_storage: BTreeMap::new() },
             types: None,
-            values: ValueWriter::new(settings, options.binary),
             sends_messages: options.messages,
             stream: MessageStream::default(),
         }
@@ -80,6 +80,7 @@ impl Encoder {
 
     fn forget_definitions(&mut self) {
         self.relations.by_storage.clear();
+        self.values.set_catalog(self.relations.catalog.clone());
         self.types.iter_mut().for_each(|(_, is_current)| *is_current = false);
     }
 

@@ -3,13 +3,13 @@
 
 use bytes::Bytes;
 use catalog::{
-    CatalogSnapshot, ColumnDescriptor, Object, Table, TableDescriptor, analyzer_catalog,
+    CatalogSnapshot, Object, Table, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
     name::PG_CATALOG,
     oids,
     properties::{Publication, PublishedTable},
     publication::PublicationMembership,
-    types::{Datum, PgType},
+    types::{ColumnType, Datum, PgType},
 };
 use pg::Operation;
 use pg_walstream::{ColumnData, ColumnInfo, LogicalReplicationMessage as Message, TupleData};
@@ -20,7 +20,7 @@ use table::{
 
 use crate::{
     changes::RowChange,
-    values::{OutputSettings, OutputType, ValueWriter, is_identical},
+    values::{OutputSettings, ValueWriter, is_identical},
 };
 
 /// The lowest oid of a type that is announced by a Type message. Those below are the same in every PostgreSQL server.
@@ -61,7 +61,7 @@ pub(crate) struct Announcement {
 struct SentColumn {
     /// The column's position in the table that stores the rows.
     at: usize,
-    of: OutputType,
+    column_type: ColumnType,
     is_identity: bool,
 }
 
@@ -138,8 +138,7 @@ impl Relation {
         let listed = column_list(target, if has_rows { &deciding[..] } else { &[] })?;
         let sent = |name: &&str| {
             let at = table.place_of(name)?;
-            let of = output_type(catalog, &table.columns[at])?;
-            Ok(SentColumn { at, of, is_identity: identity.columns.contains(&at) })
+            Ok(SentColumn { at, column_type: table.columns[at].column_type, is_identity: identity.columns.contains(&at) })
         };
         let columns = listed.iter().map(sent).collect::<SqlResult<_>>()?;
         let announced = [target].into_iter().chain(Some(table).filter(|table| table.id != target.id));
@@ -212,7 +211,7 @@ impl Relation {
         for column in &self.columns {
             tuple.columns.push(match is_old && !column.is_identity {
                 true => ColumnData::null(),
-                false => values.column(&row[column.at], &column.of)?,
+                false => values.column(&row[column.at], column.column_type)?,
             });
         }
         Ok(tuple)
@@ -268,12 +267,6 @@ fn column_list<'a>(
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
     Ok(first)
-}
-
-fn output_type(catalog: &CatalogSnapshot, column: &ColumnDescriptor) -> SqlResult<OutputType> {
-    let base = column.column_type.pg_type.below_domains();
-    let names = base.is_named().then(|| analyzer_catalog::of(base.sql_name(), catalog)).transpose()?;
-    Ok(OutputType { column_type: column.column_type, names })
 }
 
 /// Returns the announcement of a table with the columns called `listed`.

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use catalog::{
+    CatalogSnapshot, analyzer_catalog,
     error::{SqlError, SqlResult},
     types::{ColumnType, Datum, FormatSettings, PgType, binary, text, values},
 };
-use pg::{AnalyzerCatalog, Conversion, Encoding, SessionSnapshot};
+use pg::{AnalyzerCatalog, Conversion, Encoding, SessionSnapshot, Value};
 use pg_walstream::ColumnData;
 
 use crate::sorted_writes::shared_copy;
@@ -37,17 +38,39 @@ impl OutputSettings {
     }
 }
 
-/// A column's type, with what its output function needs.
-pub(crate) struct OutputType {
-    pub column_type: ColumnType,
-    /// For `regclass` and its kin: the objects that a value may name.
-    pub names: Option<Arc<AnalyzerCatalog>>,
+/// The objects that values of `regclass` and its kin can name. They are loaded for the first such value.
+struct ObjectNames {
+    catalog: CatalogSnapshot,
+    loaded: Option<Arc<AnalyzerCatalog>>,
+}
+
+impl ObjectNames {
+    fn get(&mut self) -> SqlResult<&Arc<AnalyzerCatalog>> {
+        let names = match self.loaded.take() {
+            Some(names) => names,
+            None => {
+                let types = PgType::all().filter(|row| row.pg_type.is_named()).map(|row| row.name);
+                analyzer_catalog::of(&Vec::from_iter(types).join(" "), &self.catalog)?
+            }
+        };
+        Ok(self.loaded.insert(names))
+    }
+}
+
+/// Returns true if a value is or contains an oid, which its type may show as an object's name.
+fn has_oid(value: &Value) -> bool {
+    match value {
+        Value::Array(array) => array.values.iter().flatten().any(has_oid),
+        Value::Record(record) => record.values.iter().any(has_oid),
+        _ => matches!(value, Value::Oid(_)),
+    }
 }
 
 /// Converts datums to the columns of a tuple.
 pub(crate) struct ValueWriter {
     pub settings: OutputSettings,
     is_binary: bool,
+    names: ObjectNames,
     text: String,
     binary: BytesMut,
     /// The spare room from which the columns are cut.
@@ -55,13 +78,19 @@ pub(crate) struct ValueWriter {
 }
 
 impl ValueWriter {
-    pub fn new(settings: OutputSettings, is_binary: bool) -> Self {
-        ValueWriter { settings, is_binary, text: String::new(), binary: BytesMut::new(), buffer: BytesMut::new() }
+    pub fn new(settings: OutputSettings, is_binary: bool, catalog: CatalogSnapshot) -> Self {
+        let (names, (text, binary, buffer)) = (ObjectNames { catalog, loaded: None }, Default::default());
+        ValueWriter { settings, is_binary, names, text, binary, buffer }
+    }
+
+    /// Sets the catalog whose objects the following values may name.
+    pub fn set_catalog(&mut self, catalog: CatalogSnapshot) {
+        self.names = ObjectNames { catalog, loaded: None };
     }
 
     /// Returns a value as a column. Fails with 22P05 for a character that the encoding lacks.
-    pub fn column(&mut self, datum: &Datum, of: &OutputType) -> SqlResult<ColumnData> {
-        let (OutputSettings { format, facts, encoding }, column_type) = (&self.settings, of.column_type);
+    pub fn column(&mut self, datum: &Datum, column_type: ColumnType) -> SqlResult<ColumnData> {
+        let OutputSettings { format, facts, encoding } = &self.settings;
         let pg_type = column_type.pg_type;
         let bytes: &[u8] = match datum {
             Datum::Null => return Ok(ColumnData::null()),
@@ -71,15 +100,14 @@ impl ValueWriter {
                 binary::send(datum, column_type, format, &mut self.binary);
                 &self.binary
             }
-            _ if let Some(names) = &of.names => {
-                self.text =
-                    names.output(pg_type.oid(), &values::value(datum, column_type)?, facts)?.unwrap_or_default();
-                self.text.as_bytes()
-            }
             Datum::Other(stored) if let Some(text) = values::stored_text(stored, pg_type) => text.as_bytes(),
-            Datum::Other(stored) => {
-                let value = values::opaque_value(stored, pg_type)?;
-                self.text = pg::io::output(pg_type.oid(), &value, facts)?.unwrap_or_default();
+            _ if matches!(datum, Datum::Other(_)) || pg_type.is_named() => {
+                let value = values::value(datum, column_type)?;
+                let text = match has_oid(&value) {
+                    true => self.names.get()?.output(pg_type.oid(), &value, facts)?,
+                    false => pg::io::output(pg_type.oid(), &value, facts)?,
+                };
+                self.text = text.unwrap_or_default();
                 self.text.as_bytes()
             }
             _ => {
