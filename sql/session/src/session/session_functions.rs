@@ -53,16 +53,20 @@ impl Session {
             "pg_notify" => {
                 let said = |at: usize| text(arguments, at).unwrap_or_default();
                 self.backend.pending.lock().notify(said(0), said(1))?;
-                return Ok(void());
+                Ok(void())
             }
-            "set_config" => return self.set_config(arguments),
+            "set_config" => self.set_config(arguments),
             "pg_stat_reset_subscription_stats" => {
-                return Box::pin(self.reset_subscription_statistics(arguments.first())).await.map(|()| void());
+                Box::pin(self.reset_subscription_statistics(arguments.first())).await.map(|()| void())
             }
-            _ if slots::is_function(name) => return Box::pin(self.slot_function(name, arguments)).await,
-            _ if arguments.iter().any(Datum::is_null) => return Ok(Datum::Null),
-            _ => {}
+            _ if slots::is_function(name) => Box::pin(self.slot_function(name, arguments)).await,
+            _ if arguments.iter().any(Datum::is_null) => Ok(Datum::Null),
+            _ => self.call_strict(name, arguments).await,
         }
+    }
+
+    /// Evaluates a built-in function whose result is NULL for a NULL argument. `arguments` has none.
+    async fn call_strict(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
         match name {
             _ if let Some(what) = name.strip_prefix("pg_replication_origin_") => {
                 Box::pin(self.origin_function(what, arguments)).await
