@@ -83,6 +83,30 @@ create table account as select id from account order by id desc;
 reset search_path;
 select changes('everything');
 
+-- A table leaves or joins a publication between two of the transaction's writes.
+create table visit (id int primary key, n text) partition by range (id);
+create table early partition of visit for values from (0) to (10);
+create table apart (like visit including all);
+create publication root for table visit with (publish_via_partition_root);
+drop publication everything;
+insert into visit values (1, 'a'), (2, 'b');
+insert into apart values (11, 'a');
+begin;
+update visit set n = 'sent' where id = 1;
+insert into visit values (3, 'sent');
+alter table visit detach partition early;
+update early set n = 'private' where id = 1;
+delete from early where id > 1;
+delete from apart;
+alter table visit attach partition apart for values from (10) to (20);
+insert into visit values (11, 'sent');
+update apart set n = 'again' where id = 11;
+alter table visit detach partition apart;
+delete from apart;
+commit;
+select changes('root');
+create publication everything for all tables;
+
 -- Messages.
 begin read only;
 select pg_logical_emit_message(true, 'text', 'é') is not null, pg_logical_emit_message(true, null, 'x') is null;

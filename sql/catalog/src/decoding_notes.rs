@@ -30,6 +30,8 @@ use crate::{
 pub const BEFORE_ALL: u64 = 0;
 /// The sequence numbers that stand for the deletes, updates and inserts which have no write history.
 pub const UNRECORDED: [u64; 3] = [1, 2, 3];
+/// The sequence number in the write history of a row whose changes are in [`Note::Rows`] instead.
+pub const IN_NOTES: u64 = 0;
 /// The sequence number of a transaction's first recorded change.
 pub const FIRST_SEQUENCE: u64 = 4;
 

@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 use catalog::{
-    decoding_notes::{self, Note, UNRECORDED},
+    decoding_notes::{self, IN_NOTES, Note, UNRECORDED},
     error::{SqlError, SqlResult},
 };
 use kv::mvcc::history;
@@ -65,8 +65,9 @@ pub fn writes(change: &kv::Change) -> SqlResult<Vec<Write>> {
             None => vec![Write { sequence, key: key.clone(), old: None, new: Some(note) }],
         });
     }
-    // The table may have left its publication before the last write, or the history was cut to its size limit.
     match entries.last_mut() {
+        Some(last) if last.sequence == IN_NOTES => return Ok(Vec::new()),
+        // Another session may have unpublished the table before the last write, or the history was cut to its limit.
         Some(last) => last.value.clone_from(&change.value),
         None => return Ok(net_writes(change)),
     }

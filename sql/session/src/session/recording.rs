@@ -6,13 +6,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, Table,
-    decoding_notes::{Message, Note, Truncation},
+    decoding_notes::{Definitions, Message, Note, Truncation},
     error::{SqlError, SqlResult, SqlState},
     store,
     types::Datum,
 };
 use kv::{CommitOptions, ScanOptions, Txn};
-use pg::ddl::{RelationName, Truncate};
+use pg::{
+    ObjectKind,
+    ddl::{RelationName, Truncate},
+};
 use proto::{Timestamp, version::Feature};
 use table::write::recorder::{ChangeRecorder, LoadRecorder};
 
@@ -38,8 +41,29 @@ async fn record_contents(txn: &Txn, table: &Table) -> SqlResult<()> {
     recorder.flush().await
 }
 
-/// Records what a committing transaction has put into new storage ids, for the tables that another session has
-/// published meanwhile. A replication slot that was created since would otherwise miss those rows.
+/// Makes the final definitions of the `altered` tables apply to their unrecorded writes. Also notes the new tables and
+/// the objects, which their columns may need, but no change of a publication.
+fn note_final_definitions(
+    recorder: &ChangeRecorder,
+    txn: &Txn,
+    pending: &PendingDdl,
+    altered: &[&Table],
+) -> SqlResult<()> {
+    use ObjectKind::{Publication, PublishedSchema, PublishedTable};
+    for object in &pending.changes.put_objects {
+        if !matches!(object.kind, Publication | PublishedSchema | PublishedTable) {
+            recorder.note_from_start(txn, Definitions { objects: vec![Arc::clone(object)], ..Default::default() })?;
+        }
+    }
+    let created = pending.changes.put.iter().filter(|table| pending.baseline.catalog.by_id(table.id).is_none());
+    for table in created.chain(altered.iter().copied()) {
+        recorder.note_from_start(txn, Definitions { tables: vec![Arc::clone(table)], ..Default::default() })?;
+    }
+    Ok(())
+}
+
+/// Records what a committing transaction has done to the tables that another session has published meanwhile. A
+/// replication slot that was created since would otherwise miss the rows in new storage ids, and the new columns.
 ///
 /// `version` is the catalog version that the transaction is about to commit, and `known` a catalog of all databases.
 pub(super) async fn record_newly_published(
@@ -49,7 +73,9 @@ pub(super) async fn record_newly_published(
     known: Arc<CatalogSnapshot>,
 ) -> SqlResult<()> {
     let mut tables = Vec::from_iter(pending.refilled_tables());
-    if tables.is_empty() || pending.baseline.catalog.version + 1 == version {
+    let is_written = |table: &&Table| txn.may_have_written(&table.rows());
+    let mut altered = Vec::from_iter(pending.changes.put.iter().filter(is_written));
+    if (tables.is_empty() && altered.is_empty()) || pending.baseline.catalog.version + 1 == version {
         return Ok(());
     }
     let all = match known.version + 1 == version {
@@ -62,9 +88,16 @@ pub(super) async fn record_newly_published(
     let before = pending.changes.applied_to(&pending.baseline.catalog);
     let now = Arc::new(pending.changes.applied_to(&all.of_database(database)));
     tables.retain(|table| now.publishes(table.id) && !before.publishes(table.id));
+    altered.retain(|table| now.publishes(table.id) && !before.publishes(table.id));
     ChangeRecorder::attach(txn, database);
-    let Some(recorder) = ChangeRecorder::of(txn).filter(|_| !tables.is_empty()) else { return Ok(()) };
-    recorder.set_catalog(&now, Some(&pending.changes));
+    let Some(recorder) = ChangeRecorder::of(txn) else { return Ok(()) };
+    if !altered.is_empty() {
+        note_final_definitions(recorder, txn, pending, &altered)?;
+    }
+    if tables.is_empty() {
+        return Ok(());
+    }
+    recorder.set_catalog(&now, &now, Some(&pending.changes));
     // The later statements may have recorded their rows already, so start again from an empty table.
     if !pending.baseline.is_staged_load {
         let ids = tables.iter().map(|table| table.id).collect();
@@ -82,12 +115,14 @@ impl Session {
     pub(super) fn update_recorder(&mut self, txn: &Txn) {
         let Some(open) = self.transaction.open() else { return };
         let (database, pending) = (self.backend.database.id, open.pending.as_deref());
-        let catalog = pending.map_or_else(|| self.catalog.of(database), |pending| Arc::clone(&pending.catalog));
-        if catalog.publications().next().is_some() {
+        let committed = self.catalog.of(database);
+        let has_publication = |catalog: &CatalogSnapshot| catalog.publications().next().is_some();
+        if has_publication(&committed) || pending.is_some_and(|pending| has_publication(&pending.catalog)) {
             ChangeRecorder::attach(txn, database);
         }
         if let Some(recorder) = ChangeRecorder::of(txn) {
-            recorder.set_catalog(&catalog, pending.map(|pending| &pending.changes));
+            let catalog = pending.map_or(&committed, |pending| &pending.catalog);
+            recorder.set_catalog(catalog, &committed, pending.map(|pending| &pending.changes));
         }
     }
 

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot, Table,
+    decoding_notes::Definitions,
     error::{SqlResult, SqlState},
     garbage,
     table_locks::Mode,
@@ -131,7 +132,9 @@ impl Session {
                 pending.baseline = Baseline { catalog: Arc::clone(&staged.catalog), is_staged_load: true };
                 let txn = self.begun().await?;
                 if let Some(recorder) = ChangeRecorder::of(&txn).filter(|_| staged.catalog.publishes(table.id)) {
-                    recorder.note_staged_table(&txn, Arc::clone(&staged.successor))?;
+                    // The noted rows have the successor's storage id, which a decoder ignores until it knows the table.
+                    let tables = vec![Arc::clone(&staged.successor)];
+                    recorder.note_from_start(&txn, Definitions { tables, ..Definitions::default() })?;
                 }
                 self.open(false)?.pending = Some(Arc::new(pending));
                 self.schema_changes += 1;

@@ -167,9 +167,10 @@ async fn a_table_that_is_published_during_the_transaction_is_sent_whole() {
     let gateway = gateway(&local).await;
     let (mut writer, mut other) = (connect(&gateway), connect(&gateway));
     run(&mut writer, "CREATE TABLE t (id int PRIMARY KEY) / CREATE TABLE u (id int PRIMARY KEY)").await;
-    run(&mut writer, "BEGIN / INSERT INTO u VALUES (5) / TRUNCATE t / INSERT INTO t VALUES (1)").await;
+    run(&mut writer, "BEGIN / ALTER TABLE u ADD v int / INSERT INTO u VALUES (5, 6)").await;
+    run(&mut writer, "TRUNCATE t / INSERT INTO t VALUES (1)").await;
     run(&mut other, "CREATE PUBLICATION everything FOR ALL TABLES").await;
     let observation = Observation::begin(&local, &gateway).await;
     run(&mut writer, "COMMIT").await;
-    assert_eq!(observation.changes().await, ["u +5", "truncate 1", "t +1"]);
+    assert_eq!(observation.changes().await, ["u +5,6", "truncate 1", "t +1"]);
 }

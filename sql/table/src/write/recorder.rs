@@ -4,6 +4,7 @@
 //! ```text
 //!   a row of an existing table   ──► the write history of its key (kv::mvcc::history)
 //!   a row in a new storage id    ──► Note::Rows (catalog::decoding_notes)
+//!   a row that own DDL publishes ──► Note::Rows
 //!   TRUNCATE, a message          ──► Note::Truncate, Note::Message
 //!   the transaction's own DDL    ──► Note::Definitions, before the next change
 //! ```
@@ -24,7 +25,7 @@ use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, TableDescriptor,
     changes::CatalogChanges,
-    decoding_notes::{self, BEFORE_ALL, Definitions, FIRST_SEQUENCE, Note, RowWrite},
+    decoding_notes::{self, BEFORE_ALL, Definitions, FIRST_SEQUENCE, IN_NOTES, Note, RowWrite},
     error::SqlResult,
 };
 use kv::Txn;
@@ -59,18 +60,27 @@ struct State {
     noted: NotedCatalog,
     /// Whether `noted` is up to date with `catalog`.
     is_noted: bool,
-    /// By table id: whether `catalog` publishes the table.
-    is_published: BTreeMap<u32, bool>,
+    /// The catalog without the transaction's changes.
+    committed: Arc<CatalogSnapshot>,
+    /// The results of [`State::form_of`] for these catalogs, by table id.
+    forms: BTreeMap<u32, Option<Form>>,
     /// The ids of the tables whose changes are not recorded, even if they are published.
     excluded: BTreeSet<u32>,
     next_sequence: u64,
     note_count: u64,
 }
 
+/// Where the changes of a table are recorded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    History,
+    Note,
+}
+
 /// An updated row that has been written, and waits for [`record_updates`].
 pub struct RowUpdate {
     pub(super) old_key: Bytes,
-    /// The old value, if [`ChangeRecorder::needs_old_values`].
+    /// The old value, if [`TableRecorder::needs_old_values`].
     pub(super) old: Option<Bytes>,
     pub(super) key: Bytes,
     pub(super) value: Bytes,
@@ -83,11 +93,6 @@ impl ChangeRecorder {
         txn.attachment()
     }
 
-    /// Returns the recorder of `txn` if it records the changes of the table with this id.
-    pub fn for_table(txn: &Txn, table: u32) -> Option<&Self> {
-        Self::of(txn).filter(|recorder| recorder.records(table))
-    }
-
     /// Gives the session's KV transaction a recorder, unless it has one. `database` is the id of its database.
     pub fn attach(txn: &Txn, database: u32) {
         if Self::of(txn).is_none() {
@@ -97,7 +102,8 @@ impl ChangeRecorder {
                 changed: Vec::new(),
                 noted: NotedCatalog::default(),
                 is_noted: true,
-                is_published: BTreeMap::new(),
+                committed: Arc::default(),
+                forms: BTreeMap::new(),
                 excluded: BTreeSet::new(),
                 next_sequence: FIRST_SEQUENCE,
                 note_count: 0,
@@ -113,13 +119,18 @@ impl ChangeRecorder {
         }
     }
 
-    /// Sets the catalog under which the following changes are made. `changes` are the uncommitted ones in it.
-    pub fn set_catalog(&self, catalog: &Arc<CatalogSnapshot>, changes: Option<&CatalogChanges>) {
+    /// Sets the catalog under which the following changes are made. It is `committed` with the transaction's `changes`.
+    pub fn set_catalog(
+        &self,
+        catalog: &Arc<CatalogSnapshot>,
+        committed: &Arc<CatalogSnapshot>,
+        changes: Option<&CatalogChanges>,
+    ) {
         let mut state = self.state.lock();
-        if !Arc::ptr_eq(&state.catalog, catalog) {
+        if !Arc::ptr_eq(&state.catalog, catalog) || !Arc::ptr_eq(&state.committed, committed) {
             state.changed = changes.map(changed_ids).unwrap_or_default();
-            (state.catalog, state.is_noted) = (Arc::clone(catalog), false);
-            state.is_published.clear();
+            (state.catalog, state.committed, state.is_noted) = (Arc::clone(catalog), Arc::clone(committed), false);
+            state.forms.clear();
         }
     }
 
@@ -144,26 +155,15 @@ impl ChangeRecorder {
         self.state.lock().excluded.remove(&table)
     }
 
-    /// Returns whether the changes of the table with this id are recorded.
-    pub fn records(&self, table: u32) -> bool {
-        let State { catalog, is_published, excluded, .. } = &mut *self.state.lock();
-        *is_published.entry(table).or_insert_with(|| catalog.publishes(table)) && !excluded.contains(&table)
-    }
-
-    /// Returns whether a recorded update or delete must bring the row's old value, which a change feed cannot supply.
-    pub fn needs_old_values(&self) -> bool {
-        self.owner.is_some()
-    }
-
     /// Adds a note as the transaction's next change. `txn` is the transaction that has this recorder.
     pub fn note(&self, txn: &Txn, note: Note) -> SqlResult<()> {
         let sequence = self.next_sequence(txn)?;
         self.note_at(txn, sequence, note)
     }
 
-    /// Notes that the rows which were bulk-loaded under the storage id of `successor` belong to its table.
-    pub fn note_staged_table(&self, txn: &Txn, successor: catalog::Table) -> SqlResult<()> {
-        self.note_at(txn, BEFORE_ALL, Note::Definitions(Definitions { tables: vec![successor], ..Default::default() }))
+    /// Notes definitions that apply from the transaction's start, also to the changes that are recorded already.
+    pub fn note_from_start(&self, txn: &Txn, definitions: Definitions) -> SqlResult<()> {
+        self.note_at(txn, BEFORE_ALL, Note::Definitions(definitions))
     }
 
     fn note_at(&self, txn: &Txn, sequence: u64, note: Note) -> SqlResult<()> {
@@ -178,28 +178,55 @@ impl ChangeRecorder {
         }
         Ok(state.take_sequence())
     }
+}
 
-    /// Records the insert or delete of a row that `txn` has just written.
-    pub(super) fn record(&self, txn: &Txn, key: Bytes, old: Option<Bytes>, new: Option<Bytes>) -> SqlResult<()> {
-        self.store(txn, RowWrite { sequence: self.next_sequence(txn)?, key, old, new }, false)
+/// Records the changes that a KV transaction makes to one table.
+#[derive(Clone, Copy)]
+pub(super) struct TableRecorder<'a> {
+    recorder: &'a ChangeRecorder,
+    txn: &'a Txn,
+    form: Form,
+}
+
+impl<'a> TableRecorder<'a> {
+    /// Returns `None` unless `txn` records the changes of the table with this id.
+    pub(super) fn new(txn: &'a Txn, table: u32) -> Option<Self> {
+        let recorder = ChangeRecorder::of(txn)?;
+        let form = recorder.state.lock().form_of(table)?;
+        Some(TableRecorder { recorder, txn, form: if recorder.owner.is_some() { Form::Note } else { form } })
     }
 
-    fn record_update(&self, txn: &Txn, update: &RowUpdate) -> SqlResult<()> {
-        let (sequence, old, new) = (self.next_sequence(txn)?, update.old.clone(), Some(update.value.clone()));
+    /// Returns whether an update or delete must bring the row's old value, which a change feed cannot supply.
+    pub(super) fn needs_old_values(self) -> bool {
+        self.form == Form::Note
+    }
+
+    /// Records the insert or delete of a row that has just been written.
+    pub(super) fn record(self, key: Bytes, old: Option<Bytes>, new: Option<Bytes>) -> SqlResult<()> {
+        self.store(RowWrite { sequence: self.recorder.next_sequence(self.txn)?, key, old, new }, false)
+    }
+
+    fn record_update(self, update: &RowUpdate) -> SqlResult<()> {
+        let sequence = self.recorder.next_sequence(self.txn)?;
+        let (old, new) = (update.old.clone(), Some(update.value.clone()));
         if update.key == update.old_key {
             let KeyChanges { freed, taken } = &update.unique_keys;
             let write = RowWrite { sequence, key: update.key.clone(), old, new };
-            return self.store(txn, write, freed.is_empty() && taken.is_empty());
+            return self.store(write, freed.is_empty() && taken.is_empty());
         }
-        self.store(txn, RowWrite { sequence, key: update.old_key.clone(), old, new: None }, false)?;
-        self.store(txn, RowWrite { sequence, key: update.key.clone(), old: None, new }, false)
+        self.store(RowWrite { sequence, key: update.old_key.clone(), old, new: None }, false)?;
+        self.store(RowWrite { sequence, key: update.key.clone(), old: None, new }, false)
     }
 
-    fn store(&self, txn: &Txn, write: RowWrite, keeps_unique_keys: bool) -> SqlResult<()> {
-        match self.owner {
-            Some(_) => self.note_at(txn, write.sequence, Note::Rows(vec![write])),
-            None => Ok(txn.record_write(write.key, write.sequence, write.new, keeps_unique_keys)?),
+    fn store(self, write: RowWrite, keeps_unique_keys: bool) -> SqlResult<()> {
+        if self.form == Form::History {
+            return Ok(self.txn.record_write(write.key, write.sequence, write.new, keeps_unique_keys)?);
         }
+        if self.recorder.owner.is_none() {
+            // A decoder also reads the row's version if another session publishes the table meanwhile.
+            self.txn.record_write(write.key.clone(), IN_NOTES, None, true)?;
+        }
+        self.recorder.note_at(self.txn, write.sequence, Note::Rows(vec![write]))
     }
 }
 
@@ -213,6 +240,19 @@ fn changed_ids(changes: &CatalogChanges) -> Vec<u32> {
 }
 
 impl State {
+    /// Returns how the changes of the table with this id are recorded, if at all.
+    ///
+    /// A decoder reads the versions of the tables that the committed catalog publishes. So they need histories even
+    /// after the transaction has unpublished them, to tell the later writes from the earlier ones. A table that only
+    /// the transaction publishes needs notes.
+    fn form_of(&mut self, table: u32) -> Option<Form> {
+        let form = *self.forms.entry(table).or_insert_with(|| match self.committed.publishes(table) {
+            true => Some(Form::History),
+            false => self.catalog.publishes(table).then_some(Form::Note),
+        });
+        form.filter(|_| !self.excluded.contains(&table))
+    }
+
     fn take_sequence(&mut self) -> u64 {
         self.next_sequence += 1;
         self.next_sequence - 1
@@ -266,10 +306,12 @@ pub fn record_updates(updates: &[(&Txn, RowUpdate)]) -> SqlResult<()> {
         let (Step::Update(at) | Step::Delete(at) | Step::Insert(at)) = step;
         let (txn, update) = &updates[at];
         let Some(recorder) = ChangeRecorder::of(txn) else { continue };
+        let form = if update.old.is_some() { Form::Note } else { Form::History };
+        let table = TableRecorder { recorder, txn, form };
         match step {
-            Step::Update(_) => recorder.record_update(txn, update)?,
-            Step::Delete(_) => recorder.record(txn, update.old_key.clone(), update.old.clone(), None)?,
-            Step::Insert(_) => recorder.record(txn, update.key.clone(), None, Some(update.value.clone()))?,
+            Step::Update(_) => table.record_update(update)?,
+            Step::Delete(_) => table.record(update.old_key.clone(), update.old.clone(), None)?,
+            Step::Insert(_) => table.record(update.key.clone(), None, Some(update.value.clone()))?,
         }
     }
     Ok(())
@@ -293,7 +335,7 @@ pub struct LoadRecorder {
 impl LoadRecorder {
     /// Begins recording in the session's transaction `txn`. Returns `None` if it does not record the table's changes.
     pub fn new(txn: &Txn, table: &TableDescriptor) -> Option<Self> {
-        ChangeRecorder::for_table(txn, table.id)?;
+        TableRecorder::new(txn, table.id)?;
         // The first note gets only one row. It may become the transaction's primary lock, which heartbeats rewrite.
         Some(LoadRecorder { txn: txn.clone(), rows: Vec::new(), bytes: NOTE_BYTES })
     }

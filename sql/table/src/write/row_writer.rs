@@ -21,7 +21,7 @@ use kv::Txn;
 use super::{
     PendingKeys, Target,
     order::KeyChanges,
-    recorder::{ChangeRecorder, RowUpdate},
+    recorder::{RowUpdate, TableRecorder},
     target::Change,
 };
 use crate::{
@@ -89,7 +89,7 @@ impl<'a> RowWriter<'a> {
         let recorded = self.recorder().map(|recorder| (recorder, value.clone()));
         self.put_unique(&key, value, row)?;
         if let Some((recorder, value)) = recorded {
-            recorder.record(self.txn, key.clone(), None, Some(value))?;
+            recorder.record(key.clone(), None, Some(value))?;
         }
         for index in target.indexes.iter().filter(|index| !index.descriptor.only_pruned) {
             for entry in index.entries(row, &key, self.evaluator)? {
@@ -109,7 +109,7 @@ impl<'a> RowWriter<'a> {
             false => self.txn.delete(key.clone())?,
         }
         if let Some(recorder) = self.recorder() {
-            recorder.record(self.txn, key.clone(), self.old_value(recorder, row)?, None)?;
+            recorder.record(key.clone(), self.old_value(recorder, row)?, None)?;
         }
         for index in &self.target.indexes {
             for entry in self.entries(index, row, key)? {
@@ -189,12 +189,12 @@ impl<'a> RowWriter<'a> {
     }
 
     /// Returns the transaction's recorder if the table is published.
-    fn recorder(&self) -> Option<&'a ChangeRecorder> {
-        ChangeRecorder::for_table(self.txn, self.target.table.id)
+    fn recorder(&self) -> Option<TableRecorder<'a>> {
+        TableRecorder::new(self.txn, self.target.table.id)
     }
 
     /// Encodes the row that a recorded update or delete replaces, if the recorder needs it.
-    fn old_value(&self, recorder: &ChangeRecorder, old: &[Datum]) -> SqlResult<Option<Bytes>> {
+    fn old_value(&self, recorder: TableRecorder<'_>, old: &[Datum]) -> SqlResult<Option<Bytes>> {
         recorder.needs_old_values().then(|| self.target.codec.value(old)).transpose()
     }
 

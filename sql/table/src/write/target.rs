@@ -16,7 +16,7 @@ use kv::{RowLockMode, Txn};
 use super::{
     expression_indexes,
     locking::unique_values_differ,
-    recorder::{self, ChangeRecorder},
+    recorder::{self, TableRecorder},
 };
 use crate::{
     codec::{IndexCodec, KeyForm, TableCodec},
@@ -100,7 +100,7 @@ impl Target {
     /// Returns the value for [`Change::old`]: a copy of the row before the update, or an empty row if no index or
     /// foreign key needs it, nor the recorder of `txn`.
     pub fn kept(&self, txn: &Txn, row: &[Datum]) -> Vec<Datum> {
-        let is_recorded = ChangeRecorder::of(txn).is_some_and(ChangeRecorder::needs_old_values);
+        let is_recorded = TableRecorder::new(txn, self.table.id).is_some_and(TableRecorder::needs_old_values);
         if self.indexes.is_empty() && !self.table.is_linked() && !is_recorded { Vec::new() } else { row.to_vec() }
     }
 
