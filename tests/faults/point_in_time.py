@@ -30,6 +30,8 @@ ACCOUNTS = 200
 BULK_ROWS = 10_000
 KILL_EVERY_SECONDS = 12
 DOWN_SECONDS = 5
+# A slow machine reads few seconds, and so may run this much longer.
+OVERTIME_SECONDS = 300
 
 SCHEMA = f"""
     CREATE TABLE accounts (id int PRIMARY KEY, balance bigint);
@@ -151,12 +153,13 @@ def schedule(cluster, *verb):
     return call(cluster.command(0, "backup", "schedule", *verb))
 
 
-def kill_nodes(cluster, run, seconds, rng):
-    """Kills and restarts a node at intervals. Returns the number of kills."""
-    end, stores = time.monotonic() + seconds, [cluster.store(node) for node in range(3)]
+def kill_nodes(cluster, run, options, rng):
+    """Kills and restarts a node at intervals, until the time is up and enough seconds were read. Returns the number of kills."""
+    start, stores = time.monotonic(), [cluster.store(node) for node in range(3)]
     for kills in itertools.count():
-        time.sleep(max(0, min(KILL_EVERY_SECONDS - DOWN_SECONDS, end - time.monotonic())))
-        if time.monotonic() + DOWN_SECONDS > end:
+        time.sleep(KILL_EVERY_SECONDS - DOWN_SECONDS)
+        overtime = time.monotonic() - start - options.seconds
+        if overtime >= (0 if len(run.samples) >= options.restores else OVERTIME_SECONDS):
             return kills
         writer = schedule(cluster, "show")["store"]
         victim = stores.index(writer) if writer and kills % 2 == 0 else rng.randrange(3)
@@ -177,7 +180,7 @@ def record(folder, flags, options, checks, rng):
         wait_for("the first backup", READY_SECONDS, lambda: schedule(cluster, "show")["restorable_from"])
         run = Run(cluster, options.seed)
         try:
-            kills = kill_nodes(cluster, run, options.seconds, rng)
+            kills = kill_nodes(cluster, run, options, rng)
         finally:
             run.end()
         end = text(time.time() + 1)
