@@ -132,9 +132,10 @@ class Run:
 
     def sample(self, session, _):
         """Reads the next second. AS OF SYSTEM TIME uses today's definitions, so the sample counts only if none has changed."""
+        time.sleep((0.7 - time.time()) % 1)
         was_known, relations = self.is_schema_known, session.execute(RELATIONS).fetchall()
         second = int(time.time()) + 1
-        time.sleep(second + 0.06 - time.time())
+        time.sleep(max(0, second + 0.06 - time.time()))
         session.execute(f"BEGIN AS OF SYSTEM TIME '{text(second)}'")
         found = contents(session, relations)
         session.execute("COMMIT")
