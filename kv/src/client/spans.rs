@@ -96,7 +96,7 @@ impl Txn {
                 at.from = self.inner.from;
                 continue;
             }
-            if state.buffer.len() > 0 || state.spilled.is_some() || state.reads.is_some() {
+            if !state.buffer.is_empty() || state.spilled.is_some() || state.reads.is_some() {
                 for (span, page) in spans.iter().zip(&mut pages) {
                     self.complete_page(&mut state, span, options, page)?;
                 }

@@ -1,6 +1,11 @@
 //! Takes a backup: exports the cluster's key ranges at one snapshot, and writes the files and the manifest.
 
-use std::{cell::Cell, collections::{BTreeMap, BTreeSet}, convert::Infallible, time::Duration};
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    time::Duration,
+};
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;

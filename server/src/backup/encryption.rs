@@ -97,7 +97,8 @@ pub(super) fn open(key: Option<&EncryptionKey>, path: &str, file: Bytes) -> anyh
         return Err(KeyMismatch::Different(path.to_owned()).into());
     }
     let mut content = sealed.to_vec();
-    let length = key.for_file(salt)?.open_in_place(nonce(), Aad::from(path), &mut content).map_err(|_| damaged())?.len();
+    let length =
+        key.for_file(salt)?.open_in_place(nonce(), Aad::from(path), &mut content).map_err(|_| damaged())?.len();
     content.truncate(length);
     Ok(content.into())
 }

@@ -17,7 +17,10 @@ use platform::{
 };
 use proto::{
     KeyRange,
-    wire::{BackupSchedule, BackupScheduleState, ClusterStatusResponse, GetBackupScheduleRequest, RegionStatus, ScanRegionsRequest, SetBackupScheduleRequest, StoreState},
+    wire::{
+        BackupSchedule, BackupScheduleState, ClusterStatusResponse, GetBackupScheduleRequest, RegionStatus,
+        ScanRegionsRequest, SetBackupScheduleRequest, StoreState,
+    },
 };
 use tonic::{Code, Response, Status, transport::Channel};
 

@@ -123,7 +123,8 @@ impl RestorePlan {
             }
         }
         let progress = progress::bar("verifying", self.manifest.all_files().count() + log_files.len(), "files");
-        let mut runs = stream::iter(self.manifest.all_files()).map(|entry| rows(storage, entry)).buffered(FILES_AT_ONCE);
+        let mut runs =
+            stream::iter(self.manifest.all_files()).map(|entry| rows(storage, entry)).buffered(FILES_AT_ONCE);
         while let Some(run) = runs.next().await {
             faults.extend(run.err());
             progress.inc(1);
@@ -138,7 +139,12 @@ impl RestorePlan {
             progress.inc(1);
         }
         let faults = Vec::from_iter(faults.iter().map(|fault| format!("{fault:#}")));
-        ensure!(faults.is_empty(), "{} cannot be restored from backup {id}:\n{}", time_text(self.ts), faults.join("\n"));
+        ensure!(
+            faults.is_empty(),
+            "{} cannot be restored from backup {id}:\n{}",
+            time_text(self.ts),
+            faults.join("\n")
+        );
         Ok(needs)
     }
 }

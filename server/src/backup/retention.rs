@@ -8,7 +8,10 @@ use std::collections::BTreeSet;
 
 use proto::Timestamp;
 
-use super::{Storage, format, timeline::{self, Span}};
+use super::{
+    Storage, format,
+    timeline::{self, Span},
+};
 
 /// Deletes what is not needed to restore the times from `horizon` on. Backups of `flaredb backup` stay. Deletes nothing
 /// if a manifest cannot be read. May be repeated after a failure.

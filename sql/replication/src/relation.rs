@@ -138,7 +138,11 @@ impl Relation {
         let listed = column_list(target, if has_rows { &deciding[..] } else { &[] })?;
         let sent = |name: &&str| {
             let at = table.place_of(name)?;
-            Ok(SentColumn { at, column_type: table.columns[at].column_type, is_identity: identity.columns.contains(&at) })
+            Ok(SentColumn {
+                at,
+                column_type: table.columns[at].column_type,
+                is_identity: identity.columns.contains(&at),
+            })
         };
         let columns = listed.iter().map(sent).collect::<SqlResult<_>>()?;
         let announced = [target].into_iter().chain(Some(table).filter(|table| table.id != target.id));

@@ -23,8 +23,8 @@ mod overload;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod placement;
 mod placement_rules;
-#[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod point_in_time;
+#[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod public_kv;
 mod recovery;
 mod refusals;

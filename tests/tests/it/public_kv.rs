@@ -40,7 +40,11 @@ pub(crate) async fn create(client: &mut Client, name: &str, mode: NamespaceMode)
     client.create_namespace(CreateNamespaceRequest { namespace }).await.expect("a namespace is made");
 }
 
-pub(crate) async fn write(client: &mut Client, namespace: &str, changes: &[(&str, Option<&str>)]) -> Result<(), tonic::Status> {
+pub(crate) async fn write(
+    client: &mut Client,
+    namespace: &str,
+    changes: &[(&str, Option<&str>)],
+) -> Result<(), tonic::Status> {
     let change = |(key, value): &(&str, Option<&str>)| KeyChange { key: owned(key), value: value.map(owned) };
     let changes = changes.iter().map(change).collect();
     client.write(WriteRequest { namespace: namespace.into(), changes }).await.map(drop)

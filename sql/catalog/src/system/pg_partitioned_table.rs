@@ -8,7 +8,8 @@ use super::{
     table::{SystemTable, int2, oid, text},
 };
 use crate::{
-    CatalogSnapshot, ColumnDescriptor, TableDescriptor, analyzer_catalog, error::SqlResult, name::PG_CATALOG, oids, types::Datum,
+    CatalogSnapshot, ColumnDescriptor, TableDescriptor, analyzer_catalog, error::SqlResult, name::PG_CATALOG, oids,
+    types::Datum,
 };
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {

@@ -137,7 +137,8 @@ impl Stream {
         let change = match message {
             Message::Begin { final_lsn, timestamp, xid } if self.open.is_none() => {
                 let (commit_lsn, commit_us, changes) = (Lsn(final_lsn), unix_us(timestamp), Vec::new());
-                let begun = RemoteTransaction { xid, commit_lsn, commit_us, changes, is_continued: false, end_lsn: None };
+                let begun =
+                    RemoteTransaction { xid, commit_lsn, commit_us, changes, is_continued: false, end_lsn: None };
                 self.open = Some((begun, ITEM_BYTES));
                 return Ok(());
             }
@@ -172,7 +173,8 @@ impl Stream {
             _ => return Err(violation("a message that is not expected here")),
         };
         let (open, open_bytes) = self.open.as_mut().ok_or_else(|| violation("a change outside of a transaction"))?;
-        let values: usize = if let Change::Row(row) = &change { row.old.iter().chain(&row.new).map(Vec::len).sum() } else { 0 };
+        let values: usize =
+            if let Change::Row(row) = &change { row.old.iter().chain(&row.new).map(Vec::len).sum() } else { 0 };
         *open_bytes += bytes + ITEM_BYTES + values * size_of::<ColumnData>();
         open.changes.push(change);
         Ok(())
@@ -229,7 +231,10 @@ mod tests {
     }
 
     fn insert(bytes: usize) -> LogicalReplicationMessage {
-        LogicalReplicationMessage::Insert { relation_id: 7, tuple: TupleData::new(vec![ColumnData::text(vec![b'x'; bytes])]) }
+        LogicalReplicationMessage::Insert {
+            relation_id: 7,
+            tuple: TupleData::new(vec![ColumnData::text(vec![b'x'; bytes])]),
+        }
     }
 
     fn begun() -> Stream {
