@@ -140,6 +140,20 @@ async fn commands_and_sql_alternate() {
 }
 
 #[tokio::test]
+async fn the_snapshot_of_a_slot_fails_rather_than_miss_rewritten_rows() {
+    let (port, mut session) = publisher().await;
+    session.run("INSERT INTO t VALUES (1, '1'); CREATE TABLE u (a int)").await;
+    session.run("BEGIN; ALTER TABLE t ALTER b TYPE int USING b::int; TRUNCATE u; INSERT INTO u VALUES (1)").await;
+    let mut client = replication_connection(&port).await;
+    client.run("BEGIN ISOLATION LEVEL REPEATABLE READ").await;
+    client.run("CREATE_REPLICATION_SLOT s LOGICAL pgoutput (SNAPSHOT 'use')").await;
+    session.run("COMMIT").await;
+    assert_eq!(value(&mut client, "SELECT count(*) FROM u").await, "0");
+    let answer = client.query("SELECT * FROM t").await;
+    assert_eq!(answer.iter().find(|message| message.kind == 'E').expect("an error").sqlstate(), "40001");
+}
+
+#[tokio::test]
 async fn an_exported_snapshot_has_what_the_stream_lacks_and_ends_with_the_next_command() {
     let (port, mut session) = publisher().await;
     session.run("INSERT INTO t VALUES (1)").await;

@@ -195,6 +195,8 @@ struct TransactionActivity {
     first_statement_us: u64,
     /// The first result of `pg_current_snapshot()`, cached under REPEATABLE READ and SERIALIZABLE.
     xid_snapshot: Option<String>,
+    /// Whether the snapshot is that of a replication slot, whose stream continues what the transaction reads.
+    has_slot_snapshot: bool,
 }
 
 /// Whether the result of `pg_current_snapshot()` is available in a REPEATABLE READ or SERIALIZABLE transaction.
@@ -475,7 +477,18 @@ impl Backend {
             is_committing: false,
             first_statement_us,
             xid_snapshot: None,
+            has_slot_snapshot: false,
         });
+    }
+
+    /// Records that the open transaction reads at the snapshot of a replication slot.
+    pub(crate) fn set_slot_snapshot(&self) {
+        self.activity.lock().transaction.iter_mut().for_each(|open| open.has_slot_snapshot = true);
+    }
+
+    /// Returns whether the open transaction reads at the snapshot of a replication slot.
+    pub(crate) fn has_slot_snapshot(&self) -> bool {
+        self.activity.lock().transaction.as_ref().is_some_and(|open| open.has_slot_snapshot)
     }
 
     /// Marks the open transaction as read-only.

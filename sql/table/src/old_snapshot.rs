@@ -77,6 +77,15 @@ impl OldSnapshot {
     }
 }
 
+/// Fails with [`unreadable`] (40001) if `table` had rows at the snapshot of `txn`, but would be read as empty because it
+/// was truncated or rewritten since.
+pub async fn check_rows_kept(txn: &Txn, table: &TableDescriptor) -> SqlResult<()> {
+    let past = txn.client().begin_at(txn.read_ts().await?);
+    let Some(old) = store::descriptor(&past, table.id).await? else { return Ok(()) };
+    let is_emptied = old.origin() != table.origin() && table.family.materialized.is_none();
+    if is_emptied && has_keys(&past, old.rows()).await? { Err(unreadable()) } else { Ok(()) }
+}
+
 /// Returns error 40001 for a snapshot that cannot read a table.
 pub fn unreadable() -> SqlError {
     SqlError::serialization("A table was changed since the transaction began.")

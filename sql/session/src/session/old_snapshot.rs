@@ -6,7 +6,7 @@ use std::sync::Arc;
 use catalog::{CatalogSnapshot, Table, error::SqlResult, table_locks::Mode};
 use futures::FutureExt;
 use table::{
-    old_snapshot::{OldSnapshot, unreadable},
+    old_snapshot::{OldSnapshot, check_rows_kept, unreadable},
     reader::Reader,
 };
 
@@ -34,6 +34,10 @@ impl Session {
                     return Err(unreadable());
                 }
                 if !self.transaction.old_snapshots.contains_key(&table.storage_id) {
+                    // A slot does not wait for a running rewrite, and its stream never has the rewritten rows.
+                    if self.backend.has_slot_snapshot() {
+                        self.guard().run(check_rows_kept(reader.main(), table).boxed()).await?;
+                    }
                     let snapshot = self.guard().run(OldSnapshot::of(reader.main(), table).boxed()).await?;
                     self.transaction.old_snapshots.insert(table.storage_id, snapshot.map(Arc::new));
                 }

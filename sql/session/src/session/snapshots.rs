@@ -70,13 +70,17 @@ impl Session {
             let is_of_slot = session.exported_snapshot != 0 && session.exported_snapshot == ts.0;
             session.pid == pid && (is_of_slot || (1..=ts.0).contains(&session.transaction))
         });
-        if exporter.filter(|_| ts < txn.start_ts()).ok_or_else(invalid)?.database_id != self.backend.database.id {
+        let exporter = exporter.filter(|_| ts < txn.start_ts()).ok_or_else(invalid)?;
+        if exporter.database_id != self.backend.database.id {
             return Err(SqlError::new(
                 SqlState::FEATURE_NOT_SUPPORTED,
                 "cannot import a snapshot from a different database",
             ));
         }
         self.begin_with(&txn)?.unread = false;
+        if exporter.exported_snapshot == ts.0 {
+            self.backend.set_slot_snapshot();
+        }
         Ok(RunningStatement::done("SET"))
     }
 }

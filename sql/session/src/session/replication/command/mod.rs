@@ -94,6 +94,7 @@ impl Session {
             SnapshotAction::Use => {
                 let txn = self.gateway.client().begin_with_snapshot(ts).await?;
                 self.begin_with(&txn)?.unread = false;
+                self.backend.set_slot_snapshot();
                 Datum::Null
             }
             SnapshotAction::Nothing => Datum::Null,
