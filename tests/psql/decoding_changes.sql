@@ -40,6 +40,8 @@ update item set name = 'c' where id = 7;
 delete from item where id = 7;
 alter table log replica identity nothing;
 insert into log values (2, 'y');
+alter table log replica identity full, drop column at, drop column line, drop column level;
+delete from log;
 select changes('p');
 
 -- Row filters and column lists. The filters of several publications add up, for each operation.

@@ -184,7 +184,7 @@ impl Relation {
                     key_type: Some(identity.letter()),
                 }
             }
-            (Some(old), None) if !identity.columns.is_empty() => {
+            (Some(old), None) if identity.is_full || !identity.columns.is_empty() => {
                 Message::Delete { relation_id, old_tuple: self.tuple(&old, true, values)?, key_type: identity.letter() }
             }
             _ => return Ok(None),
