@@ -165,13 +165,15 @@ def filters_and_local_columns(pair):
 
 @case
 def partitions(pair):
-    pair.source.execute("""CREATE TABLE t (id int PRIMARY KEY, v text) PARTITION BY HASH (id); CREATE TABLE even PARTITION OF t FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+    pair.source.execute("""CREATE TABLE t (id int PRIMARY KEY, v text) PARTITION BY HASH (id);
+        CREATE TABLE even PARTITION OF t FOR VALUES WITH (MODULUS 2, REMAINDER 0);
         CREATE TABLE odd PARTITION OF t FOR VALUES WITH (MODULUS 2, REMAINDER 1); INSERT INTO t SELECT i, 'a' FROM generate_series(1, 20) i""")
     pair.target.execute("""CREATE TABLE t (id int PRIMARY KEY, v text) PARTITION BY RANGE (id); CREATE TABLE low PARTITION OF t FOR VALUES FROM (0) TO (10);
         CREATE TABLE high (v text, id int NOT NULL); ALTER TABLE t ATTACH PARTITION high DEFAULT""")
     pair.subscribe("TABLE t WITH (publish_via_partition_root)")
     pair.ready()
-    pair.source.execute("UPDATE t SET id = id + 100 WHERE id < 8; UPDATE t SET v = 'b' WHERE id % 3 = 0; DELETE FROM t WHERE id IN (9, 19); INSERT INTO t VALUES (1)")
+    pair.source.execute("""UPDATE t SET id = id + 100 WHERE id < 8; UPDATE t SET v = 'b' WHERE id % 3 = 0;
+        DELETE FROM t WHERE id IN (9, 19); INSERT INTO t VALUES (1)""")
     pair.same("t")
     pair.source.execute("TRUNCATE t; INSERT INTO t VALUES (1), (11)")
     pair.same("t")
@@ -220,7 +222,8 @@ def full_identity(pair):
     pair.source.execute("INSERT INTO t VALUES (1.0, '1 mon', '{}'), (1.00, '30 days', '{}'), (2, NULL, NULL), (2, NULL, NULL)")
     pair.subscribe()
     pair.ready()
-    pair.source.execute("DELETE FROM t WHERE n::text = '1.00'; UPDATE t SET n = 3 WHERE n = 2; UPDATE t SET j = '[ ]' WHERE n = 3; INSERT INTO t VALUES (3, NULL, '[ ]')")
+    pair.source.execute("""DELETE FROM t WHERE n::text = '1.00'; UPDATE t SET n = 3 WHERE n = 2;
+        UPDATE t SET j = '[ ]' WHERE n = 3; INSERT INTO t VALUES (3, NULL, '[ ]')""")
     pair.same("t")
 
 

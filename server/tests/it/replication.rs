@@ -143,14 +143,29 @@ async fn commands_and_sql_alternate() {
 async fn the_snapshot_of_a_slot_fails_rather_than_miss_rewritten_rows() {
     let (port, mut session) = publisher().await;
     session.run("INSERT INTO t VALUES (1, '1'); CREATE TABLE u (a int)").await;
-    session.run("BEGIN; ALTER TABLE t ALTER b TYPE int USING b::int; TRUNCATE u; INSERT INTO u VALUES (1)").await;
     let mut client = replication_connection(&port).await;
     client.run("BEGIN ISOLATION LEVEL REPEATABLE READ").await;
     client.run("CREATE_REPLICATION_SLOT s LOGICAL pgoutput (SNAPSHOT 'use')").await;
-    session.run("COMMIT").await;
+    session.run("ALTER TABLE t ALTER b TYPE int USING b::int; TRUNCATE u; INSERT INTO u VALUES (1)").await;
     assert_eq!(value(&mut client, "SELECT count(*) FROM u").await, "0");
     let answer = client.query("SELECT * FROM t").await;
     assert_eq!(answer.iter().find(|message| message.kind == 'E').expect("an error").sqlstate(), "40001");
+}
+
+#[tokio::test]
+async fn a_new_slot_waits_for_writers_that_began_before_their_table_was_published() {
+    let (port, mut session) = publisher().await;
+    session.run("CREATE TABLE keyless (a int); INSERT INTO keyless VALUES (1)").await;
+    session.run("DROP PUBLICATION p").await;
+    let mut writer = port.session().await;
+    writer.run("BEGIN; DELETE FROM keyless").await;
+    session.run("CREATE PUBLICATION p FOR ALL TABLES").await;
+    let create = "SELECT slot_name FROM pg_create_logical_replication_slot('s', 'pgoutput')";
+    session.run("SET lock_timeout = '200ms'").await;
+    let answer = session.query(create).await;
+    assert_eq!(answer.iter().find(|message| message.kind == 'E').expect("an error").sqlstate(), "55P03");
+    writer.run("COMMIT").await;
+    assert_eq!(value(&mut session, create).await, "s");
 }
 
 #[tokio::test]

@@ -1,5 +1,5 @@
 //! Waits for a table's current writers to end without blocking new ones, as PostgreSQL's CREATE INDEX CONCURRENTLY
-//! does.
+//! and its creation of a replication slot do.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,6 +7,7 @@ use std::{
 };
 
 use catalog::{
+    CatalogSnapshot,
     error::SqlResult,
     planted::Planted,
     table_locks::{Mode, Modes, record},
@@ -60,6 +61,10 @@ impl Writers {
     }
 }
 
+fn has_mode(used: &TableUse, mode: Mode) -> bool {
+    Modes::from_bits(used.modes as u8).iter().any(|own| own == mode)
+}
+
 impl Gateway {
     /// Waits until the transactions that currently write `table`, on any node, have ended. `waiter` is the caller's
     /// transaction, which has locked the table. Fails with 40P01 on a deadlock, and 55P03 at the lock timeout.
@@ -72,24 +77,40 @@ impl Gateway {
         if self.plant().has(Planted::IgnoreWriters) {
             return Ok(());
         }
-        let writes = |modes: Modes| modes.iter().any(|mode| mode == Mode::RowExclusive);
-        self.holders_ended((table, writes), (waiter, table), ask).await
+        let writes = |used: &TableUse| used.table == table && has_mode(used, Mode::RowExclusive);
+        self.holders_ended(writes, (waiter, table), ask).await
+    }
+
+    /// Waits until the transactions that currently write, truncate or rewrite a table that `catalog` publishes have
+    /// ended, except that of the session `pid`. Fails with 55P03 at the lock timeout.
+    pub(crate) async fn writers_of_published_tables_ended(
+        &self,
+        catalog: &CatalogSnapshot,
+        pid: u32,
+        ask: &TableLockRequest,
+    ) -> SqlResult<()> {
+        let writes = |used: &TableUse| {
+            let is_writer = has_mode(used, Mode::RowExclusive) || has_mode(used, Mode::AccessExclusive);
+            is_writer && used.pid != pid && catalog.publishes(used.table)
+        };
+        self.holders_ended(writes, (None, NO_TABLE), ask).await
     }
 
     /// Waits until the transactions that currently lock `table` in any mode have ended. `waiter` is the caller's
     /// transaction, which has not locked the table.
     pub(crate) async fn users_ended(&self, table: u32, waiter: &Txn, ask: &TableLockRequest) -> SqlResult<()> {
         waiter.lock_rows(&[record::queue_key(NO_TABLE)], &ask.row_lock(kv::RowLockMode::KeyShare)).await?;
-        self.holders_ended((table, |modes: Modes| !modes.is_empty()), (Some(waiter), NO_TABLE), ask).await
+        let locks = |used: &TableUse| used.table == table && !Modes::from_bits(used.modes as u8).is_empty();
+        self.holders_ended(locks, (Some(waiter), NO_TABLE), ask).await
     }
 
-    /// Waits until the transactions that currently lock `table` have ended. `count` selects which lock modes matter.
+    /// Waits until the transactions that currently hold a table lock that `matters` have ended.
     ///
     /// The wait is reported to deadlock detection under the table id `queue`, on whose queue key the caller's
     /// transaction `waiter` must hold a row lock.
     async fn holders_ended(
         &self,
-        (table, count): (u32, impl Fn(Modes) -> bool),
+        matters: impl Fn(&TableUse) -> bool,
         (waiter, queue): (Option<&Txn>, u32),
         ask: &TableLockRequest,
     ) -> SqlResult<()> {
@@ -104,8 +125,7 @@ impl Gateway {
             let others =
                 self.client().gateways().await?.into_iter().map(|(_, answer)| (answer.gateway_id, answer.uses));
             for (gateway, uses) in others.filter(|(gateway, _)| *gateway != own.0).chain([own.clone()]) {
-                let holds =
-                    |used: &&TableUse| used.table == table && !used.waits && count(Modes::from_bits(used.modes as u8));
+                let holds = |used: &&TableUse| !used.waits && matters(used);
                 writers.answered(gateway, uses.iter().filter(holds).map(|used| (used.pid, used.transaction)).collect());
             }
             if writers.ended(&live) {

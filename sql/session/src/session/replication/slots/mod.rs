@@ -53,7 +53,7 @@ fn check_valid(slot: &Slot) -> SqlResult<()> {
 
 impl Session {
     /// Creates a logical slot in the session's database. Returns its consistent point, and the timestamp of the snapshot
-    /// that sees exactly the commits before that point.
+    /// that sees exactly the commits before that point. First waits for the current writers of published tables.
     ///
     /// Fails with 42501 without the privilege, 42602 for a bad name, 42710 if the name is taken, 53400 if there are too
     /// many slots, 25001 after a write in the transaction, and 0A000 for a plugin other than `pgoutput`.
@@ -64,6 +64,11 @@ impl Session {
         temporary: bool,
     ) -> SqlResult<(Lsn, Timestamp)> {
         self.check_slot_privilege()?;
+        // A running transaction may have written a table before it was published. Such writes have no history and no
+        // checked replica identity, so they must be in the snapshot and not in the stream.
+        let (gateway, catalog) = (Arc::clone(&self.gateway), self.catalog.of(self.backend.database.id));
+        let (pid, ask) = (self.backend.pid, self.ask("creating a replication slot"));
+        self.guard().run(Box::pin(gateway.writers_of_published_tables_ended(&catalog, pid, &ask))).await?;
         let snapshot = self.closed_timestamp().await?;
         self.create_slot_at(name, plugin, temporary, Lsn::at(snapshot)).await?;
         Ok((Lsn::at(snapshot), snapshot))
