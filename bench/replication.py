@@ -150,7 +150,7 @@ def slot_and_change_log(cluster, place):
 
     pgbench.execute(cluster, "CREATE PUBLICATION everything FOR ALL TABLES")
     create_slot(cluster, "cost")
-    schedule("set", "--to", place, "--log-every", "1s")
+    schedule("set", "--to", place)
     wait_for("the first backup", PATIENCE_SECONDS, lambda: json.loads(schedule("show"))["restorable_to"], every=0.3)
     with subprocess.Popen(receiver(cluster, "cost"), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as consumer:
         try:
@@ -215,7 +215,7 @@ def arguments():
     parser.add_argument("--only", type=lambda text: text.split(","), default=SECTIONS, help=", ".join(SECTIONS))
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--changes", type=int, default=100_000, help="changed rows of each backlog")
-    parser.add_argument("--seconds", type=int, default=5, help="of each run of pgbench")
+    parser.add_argument("--seconds", type=int, default=10, help="of each run of pgbench; the change log is written every 10 s")
     parser.add_argument("--rows", type=int, default=5_000_000, help="of the large transaction")
     parser.add_argument("--baseline", help="the binary of a build without logical replication")
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")

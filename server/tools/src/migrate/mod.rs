@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The cluster does the copying and following, by a subscription, so both go on without this command. The command keeps
-//! no state of its own. The [`Phase`] is stored in the target database, in the same commit as the work that it stands
+//! no state of its own. The `Phase` is stored in the target database, in the same commit as the work that it stands
 //! for, and every other step looks at what exists before it acts. So a run may be killed anywhere, and repeated.
 
 mod comparison;
