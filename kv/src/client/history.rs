@@ -84,19 +84,13 @@ fn value_of(mutation: &Mutation) -> Option<&Bytes> {
 
 impl Txn {
     /// Appends a write to the history of `key`, which the transaction must have written. `value` is `None` for a
-    /// delete. `keeps_unique_keys` marks a write that is dropped first if the history grows too large.
+    /// delete.
     ///
     /// The entry is undone with the writes since a savepoint. It counts towards the memory that [`Txn::make_room`]
     /// limits, but not towards the limits that fail with [`Error::TooLarge`].
-    pub fn record_write(
-        &self,
-        key: Bytes,
-        sequence: u64,
-        value: Option<Bytes>,
-        keeps_unique_keys: bool,
-    ) -> Result<(), Error> {
+    pub fn record_write(&self, key: Bytes, sequence: u64, value: Option<Bytes>) -> Result<(), Error> {
         self.write(|buffer| {
-            buffer.record(key, Entry { sequence, value, keeps_unique_keys, ..Entry::default() });
+            buffer.record(key, Entry { sequence, value, ..Entry::default() });
             Ok(())
         })
     }

@@ -177,7 +177,7 @@ pub(crate) struct ExtentScan {
 }
 
 /// The key at which a page must end.
-pub(super) struct Obstacle {
+pub(super) struct PageEnd {
     pub(super) key: Bytes,
     /// The blocking lock; `None` if the search for locks has reached its limit.
     pub(super) lock: Option<LockRecord>,
@@ -197,7 +197,7 @@ pub(super) struct LockSearch<'a> {
 
 impl LockSearch<'_> {
     /// Returns the first key of `part` that is not known to be free of blocking locks.
-    pub(super) fn first_obstacle(&mut self, part: &KeyRange) -> Result<Option<Obstacle>, MvccError> {
+    pub(super) fn first_page_end(&mut self, part: &KeyRange) -> Result<Option<PageEnd>, MvccError> {
         let (hints, mut first) = (self.hints, None);
         let listed = &hints.keys[hints.keys.partition_point(|key| *key < part.start)..];
         for key in listed.iter().take_while(|key| part.contains(key)) {
@@ -220,28 +220,28 @@ impl LockSearch<'_> {
         Ok(first)
     }
 
-    fn blocking_lock(&self, key: &[u8]) -> Result<Option<Obstacle>, MvccError> {
+    fn blocking_lock(&self, key: &[u8]) -> Result<Option<PageEnd>, MvccError> {
         let lock = Reader::new(self.snapshot).lock(key)?;
         let lock = lock.filter(|lock| lock.blocks_read_at(self.query.until));
         let lock = lock.filter(|lock| !self.query.passed.contains(&lock.start_ts.0)).map(|lock| lock.to_wire(key));
-        Ok(lock.map(|lock| Obstacle { key: lock.key.clone(), lock: Some(lock) }))
+        Ok(lock.map(|lock| PageEnd { key: lock.key.clone(), lock: Some(lock) }))
     }
 
-    /// Scans the locks of `scan.range` up to the first obstacle, and records what it has seen.
-    fn scan(&mut self, mut scan: ExtentScan) -> Result<Option<Obstacle>, MvccError> {
+    /// Scans the locks of `scan.range` up to the first that ends the page, and records what it has seen.
+    fn scan(&mut self, mut scan: ExtentScan) -> Result<Option<PageEnd>, MvccError> {
         let (snapshot, limit) = (self.snapshot, self.records + self.max_records);
         let mut cursor = snapshot.cursor(Cf::Lock, &scan.range.start, &scan.range.end);
-        let (mut stands, mut obstacle) = (cursor.seek_to_first()?, None);
+        let (mut stands, mut page_end) = (cursor.seek_to_first()?, None);
         while stands {
             let (key, record) = (cursor.key(), cursor.value());
             // The key of a rollback record lies among the versions of its user key, so a page cannot end there.
             if self.records >= limit && !lock::is_rollback(record) {
-                obstacle = Some(Obstacle { key: Bytes::copy_from_slice(key), lock: None });
+                page_end = Some(PageEnd { key: Bytes::copy_from_slice(key), lock: None });
                 break;
             }
             if let Some(lock) = lock::pending_change(record) {
                 if self.query.waits_for(lock.start_ts, lock.earliest_commit_ts) {
-                    obstacle = self.blocking_lock(key)?;
+                    page_end = self.blocking_lock(key)?;
                     break;
                 }
                 if scan.owner == UNKNOWN || scan.owner == lock.start_ts {
@@ -250,10 +250,10 @@ impl LockSearch<'_> {
             }
             (stands, self.records) = (cursor.next()?, self.records + 1);
         }
-        if let Some(obstacle) = &obstacle {
-            scan.range.end = obstacle.key.clone();
+        if let Some(page_end) = &page_end {
+            scan.range.end = page_end.key.clone();
         }
         self.scans.push(scan);
-        Ok(obstacle)
+        Ok(page_end)
     }
 }

@@ -9,7 +9,7 @@ use raftstore::engine::{Cursor, Snapshot};
 
 use super::{
     FeedLimits, FeedQuery,
-    lock_index::{ExtentScan, LockHints, LockSearch, Obstacle},
+    lock_index::{ExtentScan, LockHints, LockSearch, PageEnd},
     range_set::RangeSet,
     version_log::{ListedVersions, VersionHints},
 };
@@ -65,7 +65,7 @@ impl<'a> PageReader<'a> {
     pub(crate) fn read_region(&mut self, range: &KeyRange) -> Result<RegionFeedPage, MvccError> {
         let (query, mut page) = (self.query, RegionFeedPage { range: Some(range.into()), ..Default::default() });
         for part in query.ranges.within(range) {
-            if let Some(Obstacle { key, lock }) = self.read_part(part, &mut page.changes)? {
+            if let Some(PageEnd { key, lock }) = self.read_part(part, &mut page.changes)? {
                 (page.more, page.resume_key, page.lock) = (true, key, lock);
                 break;
             }
@@ -82,18 +82,18 @@ impl<'a> PageReader<'a> {
         self.bytes >= self.limits.page_bytes || self.records >= self.limits.page_records
     }
 
-    fn read_part(&mut self, mut part: KeyRange, changes: &mut Vec<FeedChange>) -> Result<Option<Obstacle>, MvccError> {
+    fn read_part(&mut self, mut part: KeyRange, changes: &mut Vec<FeedChange>) -> Result<Option<PageEnd>, MvccError> {
         if self.is_full() || self.locks.records >= self.limits.page_records {
-            return Ok(Some(Obstacle { key: part.start, lock: None }));
+            return Ok(Some(PageEnd { key: part.start, lock: None }));
         }
-        let obstacle = self.locks.first_obstacle(&part)?;
-        match &obstacle {
-            Some(first) if first.key <= part.start => return Ok(obstacle),
+        let page_end = self.locks.first_page_end(&part)?;
+        match &page_end {
+            Some(first) if first.key <= part.start => return Ok(page_end),
             Some(first) => part.end = first.key.clone(),
             None => {}
         }
         let resume_key = self.read_versions(&part, changes)?;
-        Ok(resume_key.map(|key| Obstacle { key, lock: None }).or(obstacle))
+        Ok(resume_key.map(|key| PageEnd { key, lock: None }).or(page_end))
     }
 
     /// Reads the changes in `part`, which has no blocking lock. Returns the engine key to resume at, if the response

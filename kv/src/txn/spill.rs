@@ -35,7 +35,7 @@ use super::{
 /// Maximum bytes of a batch with several locks. A small request may rewrite long locks, which keep earlier values and
 /// write histories, and a proposal could not hold them all.
 const MAX_BATCH_BYTES: usize = 8 << 20;
-/// A lock's write history is cut so that the lock has at most this many bytes, and fits into a proposal.
+/// Maximum bytes of a lock with a write history, so that it fits into a proposal.
 const MAX_LOCK_BYTES: usize = 15 << 20;
 
 /// Returns the batch that stores some of a large transaction's uncommitted writes as locks, after checking for
@@ -71,7 +71,11 @@ pub fn spill(
         if lock.spilled.as_mut().map_or(0, |spilled| spilled.prune(&request.marks)) > MAX_EARLIER_BYTES {
             return refuse(Kind::TooMuchKept(TooMuchKept { key: key.clone(), limit: MAX_EARLIER_BYTES as u64 }));
         }
-        let record = encode_fitting(key, lock)?;
+        if !lock.history.is_empty() && lock.encoded_len() > MAX_LOCK_BYTES {
+            let limit = MAX_LOCK_BYTES.saturating_sub(lock.history.len() + lock.value.len()) as u64;
+            return refuse(Kind::TooMuchKept(TooMuchKept { key: key.clone(), limit }));
+        }
+        let record = lock.encode();
         if overflows(&mut bytes, &record) && request.accepts_partial {
             let unwritten = (request.mutations.len() - at) as u32;
             return Ok((batch, PrewriteResponse { unwritten, ..PrewriteResponse::default() }));
@@ -95,7 +99,7 @@ pub fn drop_generations(
             let mut entries = lock.history_entries(key)?;
             entries.retain(|entry| entry.generation <= request.keep);
             back.history = history::encode(entries, back.put_value());
-            let record = encode_fitting(key, back)?;
+            let record = back.encode();
             if overflows(&mut bytes, &record) {
                 return Ok((batch, Some(key.clone())));
             }
@@ -103,16 +107,6 @@ pub fn drop_generations(
         }
     }
     Ok((batch, None))
-}
-
-/// Encodes the lock of `key`. Cuts its write history if the lock would not fit into a proposal otherwise.
-fn encode_fitting(key: &[u8], mut lock: Lock) -> Result<Bytes, MvccError> {
-    let excess = lock.encoded_len().saturating_sub(MAX_LOCK_BYTES);
-    if excess > 0 {
-        let limit = lock.history.len().saturating_sub(excess);
-        lock.history = history::encode_within(lock.history_entries(key)?, lock.put_value(), limit);
-    }
-    Ok(lock.encode())
 }
 
 /// Adds `record` to `batch_bytes`, and returns whether it must be left to another batch.

@@ -28,25 +28,23 @@ use crate::{
 
 /// The sequence number of a note that precedes all other changes of its transaction.
 pub const BEFORE_ALL: u64 = 0;
-/// The sequence numbers that stand for the deletes, updates and inserts which have no write history.
-pub const UNRECORDED: [u64; 3] = [1, 2, 3];
-/// The sequence number in the write history of a row whose changes are in [`Note::Rows`] instead.
-pub const IN_NOTES: u64 = 0;
 /// The sequence number of a transaction's first recorded change.
-pub const FIRST_SEQUENCE: u64 = 4;
+pub const FIRST_SEQUENCE: u64 = 1;
 
 /// The content of a note.
 #[derive(Clone, Debug)]
 pub enum Note {
-    /// Writes to a table that the transaction has created, truncated or rewritten, or loads in bulk. The rows
-    /// themselves are stored by other KV transactions.
+    /// Writes that are in no write history: those of a bulk load, of a table that was created, truncated, rewritten or
+    /// published during the transaction, and of a row whose history is full.
     Rows(Vec<RowWrite>),
     /// A TRUNCATE.
     Truncate(Truncation),
     /// A call of `pg_logical_emit_message`.
     Message(Message),
-    /// Schema changes of the transaction, which apply to its later changes.
+    /// Definitions that apply to the transaction's later changes, in place of those that were committed last.
     Definitions(Definitions),
+    /// The storage ids of tables that have left all publications since the transaction wrote their write histories.
+    Unpublished(Vec<u32>),
 }
 
 /// One write in [`Note::Rows`].
@@ -130,6 +128,8 @@ struct NoteRecord {
     objects: Vec<Bytes>,
     #[prost(bytes = "bytes", repeated, tag = "6")]
     tables: Vec<Bytes>,
+    #[prost(uint32, repeated, tag = "7")]
+    unpublished: Vec<u32>,
 }
 
 impl NoteRecord {
@@ -145,6 +145,7 @@ impl Note {
         let empty = NoteRecord::default();
         versioned(&match self {
             Note::Rows(rows) => NoteRecord { rows, ..empty },
+            Note::Unpublished(unpublished) => NoteRecord { unpublished, ..empty },
             Note::Truncate(truncation) => NoteRecord { truncation: Some(truncation), ..empty },
             Note::Message(message) => NoteRecord { message: Some(message), ..empty },
             Note::Definitions(Definitions { dropped, objects, tables }) => NoteRecord {
@@ -160,6 +161,7 @@ impl Note {
     pub fn decode(stored: &Bytes) -> SqlResult<Self> {
         Ok(match NoteRecord::of(stored)? {
             NoteRecord { rows, .. } if !rows.is_empty() => Note::Rows(rows),
+            NoteRecord { unpublished, .. } if !unpublished.is_empty() => Note::Unpublished(unpublished),
             NoteRecord { truncation: Some(truncation), .. } => Note::Truncate(truncation),
             NoteRecord { message: Some(message), .. } => Note::Message(message),
             NoteRecord { dropped, objects, tables, .. } => Note::Definitions(Definitions {
@@ -174,6 +176,11 @@ impl Note {
 /// Returns the writes of a stored [`Note::Rows`], and `None` for another note. Fails as [`Note::decode`] does.
 pub fn rows_in(stored: &Bytes) -> SqlResult<Option<Vec<RowWrite>>> {
     Ok(Some(NoteRecord::of(stored)?.rows).filter(|rows| !rows.is_empty()))
+}
+
+/// Returns the storage ids of a stored [`Note::Unpublished`], and none for another note. Fails as [`Note::decode`] does.
+pub fn unpublished_in(stored: &Bytes) -> SqlResult<Vec<u32>> {
+    Ok(NoteRecord::of(stored)?.unpublished)
 }
 
 /// Returns the key range of the notes of the database with this id.
@@ -194,5 +201,5 @@ pub fn write(txn: &Txn, (database, number): (u32, u64), sequence: u64, note: Not
     key.put_u64(number);
     let key = key.freeze();
     txn.delete(key.clone())?;
-    Ok(txn.record_write(key, sequence, Some(note.encode()), false)?)
+    Ok(txn.record_write(key, sequence, Some(note.encode()))?)
 }

@@ -97,6 +97,20 @@ impl CatalogSnapshot {
         self.publications().any(|(publication, _)| self.inclusion(publication, table).is_some())
     }
 
+    /// Returns the ids of the publications, and of their listed tables and schemas, that were created, altered or
+    /// dropped between this catalog and `other`. An id may come twice.
+    pub fn publication_changes(&self, other: &CatalogSnapshot) -> Vec<u32> {
+        let mut ids = Vec::new();
+        for (one, other) in [(self, other), (other, self)] {
+            for (publication, _) in one.publications().filter(|(own, _)| other.object(own.id) != Some(own)) {
+                // ALTER PUBLICATION replaces a member instead of changing it.
+                ids.extend(one.users_of(publication.id).map(|member| member.id).filter(|id| !other.has(*id)));
+                ids.push(publication.id);
+            }
+        }
+        ids
+    }
+
     /// Returns the tables under whose names a publication publishes changes, each with the column list and row filter
     /// that apply. They do not apply to a table whose whole schema is published.
     pub fn published_tables(&self, publication: &Object) -> Vec<(&Table, Option<&PublishedTable>)> {

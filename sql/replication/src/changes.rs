@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 use catalog::{
-    decoding_notes::{self, IN_NOTES, Note, UNRECORDED},
+    decoding_notes::{self, Note},
     error::{SqlError, SqlResult},
 };
 use kv::mvcc::history;
@@ -49,12 +49,12 @@ pub enum Event {
     Truncate(decoding_notes::Truncation),
     /// A call of `pg_logical_emit_message`.
     Message(decoding_notes::Message),
-    /// The transaction's own schema changes, which apply to the events that follow.
+    /// The definitions under which the transaction has made the changes that follow.
     Definitions(decoding_notes::Definitions),
 }
 
-/// Returns the writes that led to a committed version of a row or a note. `change` must have its old value. Fails
-/// with XX001 if the version is corrupt.
+/// Returns the recorded writes that led to a committed version of a row or a note. There are none if the row was
+/// written before its table was published. `change` must have its old value. Fails with XX001 if it is corrupt.
 pub fn writes(change: &kv::Change) -> SqlResult<Vec<Write>> {
     let (key, is_note) = (&change.key, decoding_notes::is_note(&change.key));
     let mut entries = history::decode(key, &change.history, change.value.as_ref()).map_err(corrupt)?;
@@ -64,12 +64,6 @@ pub fn writes(change: &kv::Change) -> SqlResult<Vec<Write>> {
             Some(rows) => rows.into_iter().map(write_of).collect(),
             None => vec![Write { sequence, key: key.clone(), old: None, new: Some(note) }],
         });
-    }
-    match entries.last_mut() {
-        Some(last) if last.sequence == IN_NOTES => return Ok(Vec::new()),
-        // Another session may have unpublished the table before the last write, or the history was cut to its limit.
-        Some(last) => last.value.clone_from(&change.value),
-        None => return Ok(net_writes(change)),
     }
     let mut old = change.old_value.clone();
     let write = |entry: history::Entry| {
@@ -85,19 +79,6 @@ fn write_of(row: decoding_notes::RowWrite) -> Write {
 
 fn corrupt(error: kv::mvcc::MvccError) -> SqlError {
     SqlError::new(catalog::error::SqlState::DATA_CORRUPTED, error.to_string())
-}
-
-/// Returns the net effect of a version without a history, whose writer did not know yet that the table is published.
-/// Deletes come first and inserts last, so that unique keys are freed before they are taken.
-fn net_writes(change: &kv::Change) -> Vec<Write> {
-    let [deletes, updates, inserts] = UNRECORDED;
-    let write = |sequence, old, new| Write { sequence, key: change.key.clone(), old, new };
-    match (change.old_value.clone(), change.value.clone()) {
-        (None, None) => Vec::new(),
-        (old, None) => vec![write(deletes, old, None)],
-        (None, new) => vec![write(inserts, None, new)],
-        (old, new) => vec![write(updates, old, new)],
-    }
 }
 
 /// Turns the writes of one transaction, sorted by sequence number and key, into events. It holds back one write at
@@ -119,6 +100,7 @@ impl Assembler {
                 Note::Truncate(truncation) => Event::Truncate(truncation),
                 Note::Message(message) => Event::Message(message),
                 Note::Definitions(definitions) => Event::Definitions(definitions),
+                Note::Unpublished(_) => return Ok(()),
                 Note::Rows(_) => return Err(SqlError::internal("a note of rows was not split into its writes")),
             });
             return Ok(());

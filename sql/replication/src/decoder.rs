@@ -57,7 +57,7 @@ pub struct Decoder {
 struct TransactionState {
     assembler: Assembler,
     is_wanted: bool,
-    /// Whether the encoder has a catalog with the transaction's uncommitted schema changes.
+    /// Whether the encoder has a catalog with definitions from the transaction's notes.
     has_own_catalog: bool,
 }
 

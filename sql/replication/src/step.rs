@@ -5,7 +5,7 @@
 //! An interval consists of whole milliseconds.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
@@ -23,7 +23,7 @@ use proto::{
 use table::spill::SpillSpace;
 
 use crate::{
-    changes,
+    changes::{self, Write},
     lsn::end_before,
     relation::publications_named,
     sorted_writes::{CommitId, WriteSorter},
@@ -52,21 +52,25 @@ pub struct ChangeSource {
 /// One version of a database's catalog.
 pub(crate) struct CatalogVersion {
     pub catalog: CatalogSnapshot,
-    /// The id of each table that has rows and is in some publication, by its storage id.
-    published: BTreeMap<u32, u32>,
+    /// The storage ids of the tables that have rows and are in some publication.
+    published: BTreeSet<u32>,
 }
 
 impl CatalogVersion {
     fn new(catalog: CatalogSnapshot) -> Arc<Self> {
         let publications = Vec::from_iter(catalog.publications().map(|(object, _)| object));
         let is_published = |table: &&Table| publications.iter().any(|own| catalog.inclusion(own, table.id).is_some());
-        let published = publishable(&catalog).filter(is_published).map(|table| (table.storage_id, table.id)).collect();
+        let published = publishable(&catalog).filter(is_published).map(|table| table.storage_id).collect();
         Arc::new(CatalogVersion { catalog, published })
     }
 }
 
 fn publishable(catalog: &CatalogSnapshot) -> impl Iterator<Item = &Table> {
     catalog.tables().filter(|table| table.is_publishable() && table.family.partitioned_by.is_none())
+}
+
+fn rows_of(storage_id: u32) -> KeyRange {
+    index_range(SQL_KEYSPACE, storage_id, PRIMARY_INDEX)
 }
 
 /// The place of a reader between two steps.
@@ -96,6 +100,9 @@ pub(crate) struct Step {
     versions: VecDeque<(CommitId, Arc<CatalogVersion>)>,
     /// The newest catalog that was read, and its commit timestamp.
     latest: (Timestamp, CatalogSnapshot),
+    /// By storage id, the transactions that wrote a table while it was published, and have committed afterwards.
+    late_commits: BTreeMap<u32, BTreeSet<CommitId>>,
+    volume: Volume,
 }
 
 impl Step {
@@ -110,27 +117,52 @@ impl Step {
         publications: &[String],
     ) -> SqlResult<Step> {
         let (writes, latest) = (WriteSorter::new(&source.spill), (cursor.since, cursor.latest.clone()));
-        let mut step = Step { until, writes, versions: VecDeque::new(), latest };
+        let (versions, late_commits, volume) = Default::default();
+        let mut step = Step { until, writes, versions, latest, late_commits, volume };
         step.read_catalogs(&source.client, cursor.since).await?;
         step.check_publications(&source.client, cursor, publications).await?;
         let mut intervals = published_intervals(cursor, &step.versions, step.until);
         intervals.entry((cursor.since, step.until)).or_default().push(decoding_notes::range(source.database));
-        let mut volume = Volume::default();
         for ((since, until), ranges) in intervals {
             let Some(mut scan) = feed(&source.client, ranges, since, until.min(step.until), true) else { continue };
             while let Some(page) = scan.next_page().await? {
-                page.iter().try_for_each(|change| step.add(change, &mut volume))?;
+                page.iter().try_for_each(|change| step.add(change))?;
             }
         }
+        step.read_late_commits(&source.client, cursor).await?;
         Ok(step)
     }
 
-    fn add(&mut self, change: &kv::Change, volume: &mut Volume) -> SqlResult<()> {
+    async fn read_late_commits(&mut self, client: &Client, cursor: &FeedCursor) -> SqlResult<()> {
+        for (storage_id, mut commits) in std::mem::take(&mut self.late_commits) {
+            // If the table was published again before a commit, its rows have been read already.
+            commits.retain(|commit| {
+                let earlier = self.versions.iter().rfind(|(own, _)| own.commit_ts < commit.commit_ts);
+                !earlier.map_or(&cursor.version, |(_, version)| version).published.contains(&storage_id)
+            });
+            let Some((first, last)) = commits.first().zip(commits.last()) else { continue };
+            let (since, until) = (first.commit_ts.prev(), last.commit_ts.min(self.until));
+            let Some(mut scan) = feed(client, vec![rows_of(storage_id)], since, until, true) else { continue };
+            while let Some(page) = scan.next_page().await? {
+                let mut late = page.iter().filter(|change| commits.contains(&CommitId::of(change)));
+                late.try_for_each(|change| self.add(change))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, change: &kv::Change) -> SqlResult<()> {
         if change.commit_ts > self.until {
             return Ok(());
         }
-        self.writes.push(CommitId::of(change), &changes::writes(change)?)?;
-        if let Some(middle_ms) = volume.add(change) {
+        let (commit, writes) = (CommitId::of(change), changes::writes(change)?);
+        if let [Write { sequence: decoding_notes::BEFORE_ALL, new: Some(note), .. }] = &writes[..] {
+            for storage_id in decoding_notes::unpublished_in(note)? {
+                self.late_commits.entry(storage_id).or_default().insert(commit);
+            }
+        }
+        self.writes.push(commit, &writes)?;
+        if let Some(middle_ms) = self.volume.add(change) {
             self.until = self.until.min(end_before(middle_ms + 1));
         }
         Ok(())
@@ -214,7 +246,7 @@ fn feed(
 }
 
 /// Returns the key ranges of the published tables, grouped by the interval (exclusive, inclusive) in which they are
-/// published. An interval includes the schema changes at both of its ends, since those may also write rows.
+/// published. The commit that publishes a table has that table's changes in its notes.
 fn published_intervals(
     cursor: &FeedCursor,
     versions: &VecDeque<(CommitId, Arc<CatalogVersion>)>,
@@ -222,24 +254,20 @@ fn published_intervals(
 ) -> BTreeMap<(Timestamp, Timestamp), Vec<KeyRange>> {
     let mut intervals = BTreeMap::<_, Vec<KeyRange>>::new();
     let mut close = |storage_id: u32, since: Timestamp, until: Timestamp| {
-        intervals.entry((since, until)).or_default().push(index_range(SQL_KEYSPACE, storage_id, PRIMARY_INDEX));
+        intervals.entry((since, until)).or_default().push(rows_of(storage_id));
     };
-    let mut open = BTreeMap::from_iter(cursor.version.published.keys().map(|storage_id| (*storage_id, cursor.since)));
-    let mut before = &cursor.version;
+    let mut open = BTreeMap::from_iter(cursor.version.published.iter().map(|storage_id| (*storage_id, cursor.since)));
     for (CommitId { commit_ts, .. }, after) in versions {
         open.retain(|storage_id, since| {
-            let stays = after.published.contains_key(storage_id);
+            let stays = after.published.contains(storage_id);
             if !stays {
                 close(*storage_id, *since, *commit_ts);
             }
             stays
         });
-        for (storage_id, table) in &after.published {
-            // Up to the commit that makes a storage id visible, its versions are copies. Notes have the real changes.
-            let existed = || before.catalog.by_id(*table).is_some_and(|old| old.storage_id == *storage_id);
-            open.entry(*storage_id).or_insert_with(|| if existed() { commit_ts.prev() } else { *commit_ts });
+        for storage_id in &after.published {
+            open.entry(*storage_id).or_insert(*commit_ts);
         }
-        before = after;
     }
     open.into_iter().for_each(|(storage_id, since)| close(storage_id, since, until));
     intervals
@@ -267,35 +295,28 @@ impl Volume {
 
 #[cfg(test)]
 mod tests {
-    use catalog::TableDescriptor;
     use proto::keyspace::split_prefix;
 
     use super::*;
 
-    /// Returns a catalog with tables given as (id, storage id, whether it is published).
-    fn version(tables: &[(u32, u32, bool)]) -> Arc<CatalogVersion> {
-        let table = |(id, storage_id, _): &(u32, u32, bool)| {
-            let table = TableDescriptor::new(*id, format!("t{id}"), Vec::new(), Vec::new());
-            Arc::new(TableDescriptor { storage_id: *storage_id, ..table })
-        };
-        let published = tables.iter().filter(|table| table.2).map(|(id, storage_id, _)| (*storage_id, *id)).collect();
-        Arc::new(CatalogVersion { catalog: CatalogSnapshot::new(1, tables.iter().map(table)), published })
+    fn version(published: &[u32]) -> Arc<CatalogVersion> {
+        Arc::new(CatalogVersion { catalog: CatalogSnapshot::default(), published: published.iter().copied().collect() })
     }
 
     #[test]
     fn a_table_is_read_while_it_is_published() {
-        let first = version(&[(100, 100, true), (101, 101, false), (102, 102, true)]);
+        let first = version(&[100, 102]);
         let cursor = FeedCursor { since: Timestamp(10), version: first, latest: CatalogSnapshot::default() };
         let at = |ts| CommitId { commit_ts: Timestamp(ts), start_ts: Timestamp(1) };
         let versions = VecDeque::from([
-            (at(20), version(&[(100, 100, true), (101, 101, true), (102, 103, true)])),
-            (at(30), version(&[(100, 100, true), (101, 101, false), (102, 103, true)])),
-            (at(40), version(&[(100, 100, true), (101, 101, true), (102, 103, true)])),
+            (at(20), version(&[100, 101, 103])),
+            (at(30), version(&[100, 103])),
+            (at(40), version(&[100, 101, 103])),
         ]);
         let mut read = Vec::new();
         for ((since, until), ranges) in published_intervals(&cursor, &versions, Timestamp(50)) {
             read.extend(ranges.iter().map(|range| (split_prefix(&range.start).unwrap().1, since.0, until.0)));
         }
-        assert_eq!(read, [(102, 10, 20), (100, 10, 50), (101, 19, 30), (103, 20, 50), (101, 39, 50)]);
+        assert_eq!(read, [(102, 10, 20), (100, 10, 50), (101, 20, 30), (103, 20, 50), (101, 40, 50)]);
     }
 }

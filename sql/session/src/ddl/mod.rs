@@ -124,18 +124,6 @@ pub struct PendingDdl {
     created: Vec<u32>,
     created_sequences: Vec<u32>,
     created_objects: Vec<u32>,
-    /// The state from which the changes started.
-    pub baseline: Baseline,
-}
-
-/// The start of a transaction's schema changes. Its commit compares this with the newest catalog, to find the tables
-/// that were published meanwhile.
-#[derive(Clone, Debug)]
-pub struct Baseline {
-    /// The committed catalog at that time.
-    pub catalog: Arc<CatalogSnapshot>,
-    /// Whether the only change is a bulk load into an empty table, which began at that time.
-    pub is_staged_load: bool,
 }
 
 impl PendingDdl {
@@ -158,7 +146,6 @@ impl PendingDdl {
             created: Vec::new(),
             created_sequences: Vec::new(),
             created_objects: Vec::new(),
-            baseline: Baseline { catalog: Arc::new(base.clone()), is_staged_load: false },
         }
     }
     /// Reapplies the uncommitted changes on top of `base`, a newer committed catalog, so that the transaction sees the
@@ -199,15 +186,6 @@ impl PendingDdl {
     pub fn tables_since(&self, before: &CatalogSnapshot) -> impl Iterator<Item = &Table> {
         let now = self.changes.put.iter().filter_map(|table| self.catalog.by_id(table.id));
         now.filter(|table| before.by_id(table.id).is_none_or(|old| !Arc::ptr_eq(old, table)))
-    }
-
-    /// Returns the tables that the transaction has truncated, or may have written under a new storage id.
-    pub fn refilled_tables(&self) -> impl Iterator<Item = &Table> {
-        let is_refilled = |table: &&Table| match self.baseline.catalog.by_id(table.id) {
-            Some(old) => old.contents_id() != table.contents_id() || self.fills.contains_key(&table.storage_id),
-            None => self.created.contains(&table.id) && !self.fills.is_empty(),
-        };
-        self.changes.put.iter().filter(is_refilled)
     }
 
     /// Replaces a table's descriptor with one that has a new storage id (key prefix). Marks the rows under the previous

@@ -6,8 +6,8 @@ use std::{
     pin::pin,
 };
 
+use bytes::Bytes;
 use catalog::{
-    CatalogSnapshot,
     error::SqlResult,
     planted::Planted,
     table_locks::{Mode, Modes, record},
@@ -81,19 +81,27 @@ impl Gateway {
         self.holders_ended(writes, (waiter, table), ask).await
     }
 
-    /// Waits until the transactions that currently write, truncate or rewrite a table that `catalog` publishes have
-    /// ended, except that of the session `pid`. Fails with 55P03 at the lock timeout.
-    pub(crate) async fn writers_of_published_tables_ended(
+    /// Waits until all nodes know this node's catalog, and the transactions that then write, truncate or
+    /// rewrite a table of the database have ended. `waiter` is the transaction of the caller's session `pid`, if it has
+    /// one. Fails with 40P01 on a deadlock, and 55P03 at the lock timeout.
+    pub(crate) async fn writers_of_database_ended(
         &self,
-        catalog: &CatalogSnapshot,
-        pid: u32,
+        database: u32,
+        (pid, waiter): (u32, Option<&Txn>),
         ask: &TableLockRequest,
     ) -> SqlResult<()> {
+        let all = self.known_catalog();
+        self.config().pd.publish_catalog(all.version, Bytes::new()).await?;
+        if let Some(waiter) = waiter {
+            waiter.lock_rows(&[record::queue_key(NO_TABLE)], &ask.row_lock(kv::RowLockMode::KeyShare)).await?;
+        }
+        let own = all.of_database(database);
         let writes = |used: &TableUse| {
             let is_writer = has_mode(used, Mode::RowExclusive) || has_mode(used, Mode::AccessExclusive);
-            is_writer && used.pid != pid && catalog.publishes(used.table)
+            // An uncommitted table may belong to any database.
+            is_writer && used.pid != pid && (own.has(used.table) || !all.has(used.table))
         };
-        self.holders_ended(writes, (None, NO_TABLE), ask).await
+        self.holders_ended(writes, (waiter, NO_TABLE), ask).await
     }
 
     /// Waits until the transactions that currently lock `table` in any mode have ended. `waiter` is the caller's

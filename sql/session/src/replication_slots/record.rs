@@ -18,7 +18,7 @@ use proto::{
     keyspace::{SQL_KEYSPACE, index_prefix, index_range},
     wire::SenderStatus,
 };
-use replication::Lsn;
+use replication::{Lsn, OutputOptions};
 
 const VERSION: u8 = 1;
 /// The maximum length of a slot's name in bytes, as for every identifier.
@@ -40,6 +40,24 @@ pub(crate) struct Holder {
     /// A timestamp that tells this acquisition from others of the same session.
     #[prost(uint64, tag = "4")]
     pub acquisition: u64,
+}
+
+/// The options of a reader that decide which changes it is sent.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct ChangeSelection {
+    /// Sorted.
+    #[prost(string, repeated, tag = "1")]
+    publications: Vec<String>,
+    #[prost(bool, tag = "2")]
+    messages: bool,
+}
+
+impl From<&OutputOptions> for ChangeSelection {
+    fn from(options: &OutputOptions) -> Self {
+        let mut publications = options.publications.clone();
+        publications.sort_unstable();
+        ChangeSelection { publications, messages: options.messages }
+    }
 }
 
 /// A logical replication slot.
@@ -75,6 +93,9 @@ pub(crate) struct Slot {
     /// When the counts were reset, in microseconds since 1970; 0 for never.
     #[prost(uint64, tag = "11")]
     pub statistics_reset_us: u64,
+    /// What the stream that has set `idle_until` had asked for.
+    #[prost(message, optional, tag = "12")]
+    pub idle_selection: Option<ChangeSelection>,
 }
 
 pub(super) fn key(name: &str) -> Bytes {
@@ -120,6 +141,19 @@ impl Slot {
     /// Returns the position at which a reader starts.
     pub(crate) fn start(&self) -> Lsn {
         Lsn(self.confirmed.max(self.idle_until))
+    }
+
+    /// Fails with 55000 if the slot has skipped changes that a reader from `start` on may want.
+    pub(crate) fn check_selection(&self, start: Lsn, selection: &ChangeSelection) -> SqlResult<()> {
+        let has_skipped = start.0.max(self.confirmed) < self.idle_until;
+        let Some(other) = self.idle_selection.as_ref().filter(|other| has_skipped && *other != selection) else {
+            return Ok(());
+        };
+        let (end, publications) = (Lsn(self.idle_until), other.publications.join(", "));
+        let message = format!("cannot read from logical replication slot \"{}\" with other options", self.name);
+        Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_detail(format!("The slot has skipped to {end}, because its reader of {publications} was idle."))
+            .with_hint("Use the same publications and options, or advance the slot to that position."))
     }
 
     /// Returns `pg_replication_slots.restart_lsn`. Consumers expect it to lie strictly below what they have confirmed.

@@ -6,21 +6,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, Table,
-    decoding_notes::{Definitions, Message, Note, Truncation},
+    decoding_notes::{Message, Note, Truncation},
     error::{SqlError, SqlResult, SqlState},
-    store,
     types::Datum,
 };
 use kv::{CommitOptions, ScanOptions, Txn};
-use pg::{
-    ObjectKind,
-    ddl::{RelationName, Truncate},
-};
+use pg::ddl::{RelationName, Truncate};
 use proto::{Timestamp, version::Feature};
 use table::write::recorder::{ChangeRecorder, LoadRecorder};
 
 use super::Session;
-use crate::ddl::{PendingDdl, truncate};
+use crate::ddl::truncate;
 
 /// Maximum bytes of a logical message with its prefix. It must fit into one proposal, like a row.
 const MAX_MESSAGE_BYTES: usize = 8 << 20;
@@ -41,74 +37,6 @@ async fn record_contents(txn: &Txn, table: &Table) -> SqlResult<()> {
     recorder.flush().await
 }
 
-/// Makes the final definitions of the `altered` tables apply to their unrecorded writes. Also notes the new tables and
-/// the objects, which their columns may need, but no change of a publication.
-fn note_final_definitions(
-    recorder: &ChangeRecorder,
-    txn: &Txn,
-    pending: &PendingDdl,
-    altered: &[&Table],
-) -> SqlResult<()> {
-    use ObjectKind::{Publication, PublishedSchema, PublishedTable};
-    for object in &pending.changes.put_objects {
-        if !matches!(object.kind, Publication | PublishedSchema | PublishedTable) {
-            recorder.note_from_start(txn, Definitions { objects: vec![Arc::clone(object)], ..Default::default() })?;
-        }
-    }
-    let created = pending.changes.put.iter().filter(|table| pending.baseline.catalog.by_id(table.id).is_none());
-    for table in created.chain(altered.iter().copied()) {
-        recorder.note_from_start(txn, Definitions { tables: vec![Arc::clone(table)], ..Default::default() })?;
-    }
-    Ok(())
-}
-
-/// Records what a committing transaction has done to the tables that another session has published meanwhile. A
-/// replication slot that was created since would otherwise miss the rows in new storage ids, and the new columns.
-///
-/// `version` is the catalog version that the transaction is about to commit, and `known` a catalog of all databases.
-pub(super) async fn record_newly_published(
-    txn: &Txn,
-    (pending, database): (&PendingDdl, u32),
-    version: u64,
-    known: Arc<CatalogSnapshot>,
-) -> SqlResult<()> {
-    let mut tables = Vec::from_iter(pending.refilled_tables());
-    let is_written = |table: &&Table| txn.may_have_written(&table.rows());
-    let mut altered = Vec::from_iter(pending.changes.put.iter().filter(is_written));
-    if (tables.is_empty() && altered.is_empty()) || pending.baseline.catalog.version + 1 == version {
-        return Ok(());
-    }
-    let all = match known.version + 1 == version {
-        true => known,
-        false => Arc::new(store::catch_up(&txn.client().begin().await?, &known).await?),
-    };
-    if all.publications().next().is_none() {
-        return Ok(());
-    }
-    let before = pending.changes.applied_to(&pending.baseline.catalog);
-    let now = Arc::new(pending.changes.applied_to(&all.of_database(database)));
-    tables.retain(|table| now.publishes(table.id) && !before.publishes(table.id));
-    altered.retain(|table| now.publishes(table.id) && !before.publishes(table.id));
-    ChangeRecorder::attach(txn, database);
-    let Some(recorder) = ChangeRecorder::of(txn) else { return Ok(()) };
-    if !altered.is_empty() {
-        note_final_definitions(recorder, txn, pending, &altered)?;
-    }
-    if tables.is_empty() {
-        return Ok(());
-    }
-    recorder.set_catalog(&now, &now, Some(&pending.changes));
-    // The later statements may have recorded their rows already, so start again from an empty table.
-    if !pending.baseline.is_staged_load {
-        let ids = tables.iter().map(|table| table.id).collect();
-        recorder.note(txn, Note::Truncate(Truncation { tables: ids, ..Truncation::default() }))?;
-    }
-    for table in tables {
-        record_contents(txn, table).await?;
-    }
-    Ok(())
-}
-
 impl Session {
     /// Gives the recorder of the session's KV transaction `txn` the current catalog. First attaches a recorder if the
     /// database has a publication.
@@ -122,7 +50,7 @@ impl Session {
         }
         if let Some(recorder) = ChangeRecorder::of(txn) {
             let catalog = pending.map_or(&committed, |pending| &pending.catalog);
-            recorder.set_catalog(catalog, &committed, pending.map(|pending| &pending.changes));
+            recorder.set_catalog(txn, (catalog, &committed), pending.map(|pending| &pending.changes));
         }
     }
 

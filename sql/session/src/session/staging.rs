@@ -14,7 +14,7 @@
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot, Table,
+    Table,
     decoding_notes::Definitions,
     error::{SqlResult, SqlState},
     garbage,
@@ -25,7 +25,7 @@ use proto::keyspace::{SQL_KEYSPACE, index_range};
 
 use super::Session;
 use crate::{
-    ddl::{Baseline, PendingDdl, foreign_key},
+    ddl::{PendingDdl, foreign_key},
     gateway::Gateway,
     table_locks::TableLockRequest,
 };
@@ -40,8 +40,6 @@ pub(super) struct StagedTable {
     gateway: Arc<Gateway>,
     table: Table,
     successor: Table,
-    /// The catalog at the start of the load, which has decided whether its rows are recorded for logical decoding.
-    catalog: Arc<CatalogSnapshot>,
     is_taken: bool,
 }
 
@@ -69,7 +67,7 @@ impl Session {
     /// `may_stage`, which callers set for an autocommit statement with many rows.
     pub(super) async fn begin_load(&mut self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>> {
         let (storage, gateway) = (table.storage_id, Arc::clone(&self.gateway));
-        let (catalog, txn) = (self.catalog.of(self.backend.database.id), self.txn().await?);
+        let txn = self.txn().await?;
         let (xmin, spill) = (table::codec::Xmin::of_writer(&txn), self.transaction.cumulative.spill.clone());
         let writer = |table: &Table| {
             BulkWriter::new(gateway.client().clone(), Target::new(Arc::clone(table)), xmin, &spill).recording_in(&txn)
@@ -79,11 +77,8 @@ impl Session {
             gateway.note_garbage(garbage::Garbage::Storage(storage)).await?;
             return Ok(Some(writer(table)));
         }
-        let staged = if may_stage && suits(table, self.settings.actor().replica) {
-            self.stage(table, catalog).await?
-        } else {
-            None
-        };
+        let staged =
+            if may_stage && suits(table, self.settings.actor().replica) { self.stage(table).await? } else { None };
         let open = self.open(false)?;
         open.staged = staged;
         Ok(open.staged.as_ref().map(|staged| writer(&staged.successor)))
@@ -100,7 +95,7 @@ impl Session {
 
     /// Allocates a new key prefix for a bulk load into `table`. Returns `None` unless the table is entirely empty,
     /// without even deleted rows.
-    async fn stage(&mut self, table: &Table, catalog: Arc<CatalogSnapshot>) -> SqlResult<Option<StagedTable>> {
+    async fn stage(&mut self, table: &Table) -> SqlResult<Option<StagedTable>> {
         let gateway = Arc::clone(&self.gateway);
         if !is_blank(&gateway, table).await? {
             return Ok(None);
@@ -109,13 +104,7 @@ impl Session {
         successor.reset_storage(gateway.new_ids(1).await?);
         gateway.note_garbage(garbage::Garbage::Storage(successor.storage_id)).await?;
         table::statistics::column::copy(gateway.client(), &[(table.storage_id, successor.storage_id)]).await?;
-        Ok(Some(StagedTable {
-            gateway,
-            table: Arc::clone(table),
-            successor: Arc::new(successor),
-            catalog,
-            is_taken: false,
-        }))
+        Ok(Some(StagedTable { gateway, table: Arc::clone(table), successor: Arc::new(successor), is_taken: false }))
     }
 
     /// Makes the bulk-loaded rows part of the open transaction.
@@ -129,9 +118,8 @@ impl Session {
                 let mut pending = PendingDdl::new(&catalog);
                 pending.replace_storage(table.storage_id, Arc::clone(&staged.successor));
                 pending.fill(staged.successor.storage_id);
-                pending.baseline = Baseline { catalog: Arc::clone(&staged.catalog), is_staged_load: true };
                 let txn = self.begun().await?;
-                if let Some(recorder) = ChangeRecorder::of(&txn).filter(|_| staged.catalog.publishes(table.id)) {
+                if let Some(recorder) = ChangeRecorder::of(&txn) {
                     // The noted rows have the successor's storage id, which a decoder ignores until it knows the table.
                     let tables = vec![Arc::clone(&staged.successor)];
                     recorder.note_from_start(&txn, Definitions { tables, ..Definitions::default() })?;

@@ -31,7 +31,7 @@ use table::{
     },
 };
 
-use super::{Session, TransactionStatus, recording::record_newly_published, settings::Values};
+use super::{Session, TransactionStatus, settings::Values};
 use crate::{
     ddl::{PendingDdl, savepoint},
     notify,
@@ -545,11 +545,12 @@ impl Session {
                 for storage_id in changes.garbage.iter().filter(|id| pending.copied.contains(id)) {
                     txn.put(garbage::sentinel_key(*storage_id), Vec::new())?;
                 }
-                let version = gateway.write_catalog(txn, &changes, Some(tables.held())).await?;
-                record_newly_published(txn, (pending, database), version.number, gateway.known_catalog()).await?;
-                SqlResult::Ok(version)
+                gateway.write_catalog(txn, &changes, Some(tables.held())).await
             };
             version = Some(Box::pin(written).await.inspect_err(|_| txn.rollback())?);
+        }
+        if let Some(recorder) = ChangeRecorder::of(txn) {
+            recorder.finish(txn, &self.catalog.of(self.backend.database.id)).inspect_err(|_| txn.rollback())?;
         }
         if self.isolation()? == Isolation::Serializable
             && txn.write_count() > 0

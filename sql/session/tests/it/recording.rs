@@ -147,30 +147,41 @@ async fn changes_survive_background_flushes() {
 }
 
 #[tokio::test]
-async fn a_row_with_too_long_a_history_loses_old_updates_only() {
-    let local = spilling();
-    let gateway = gateway(&local).await;
-    let mut session = connect(&gateway);
-    run(&mut session, "CREATE TABLE t (id int PRIMARY KEY, n int, v text) / CREATE PUBLICATION p FOR TABLE t").await;
-    let observation = Observation::begin(&local, &gateway).await;
-    let writes = "DO $$ BEGIN INSERT INTO t VALUES (1, 0, repeat('x', 100000));
-        FOR i IN 1..20 LOOP UPDATE t SET n = i WHERE id = 1; END LOOP; END $$";
-    run(&mut session, writes).await;
-    let changes = Vec::from_iter(observation.changes().await.iter().map(|line| line.replace('x', "")));
-    assert!((5..20).contains(&changes.len()), "{changes:?}");
-    assert_eq!((&*changes[0], &*changes[changes.len() - 1]), ("t +1,0,", "t -1,19, +1,20,"));
+async fn a_row_with_a_full_history_keeps_every_change() {
+    for local in [local(), spilling()] {
+        let gateway = gateway(&local).await;
+        let mut session = connect(&gateway);
+        run(&mut session, "CREATE TABLE t (id int PRIMARY KEY, n int, v text) / CREATE PUBLICATION p FOR TABLE t")
+            .await;
+        let observation = Observation::begin(&local, &gateway).await;
+        run(&mut session, "BEGIN / INSERT INTO t VALUES (1, 0, repeat('x', 100000))").await;
+        run(&mut session, "DO $$ BEGIN FOR i IN 1..20 LOOP UPDATE t SET n = i WHERE id = 1; END LOOP; END $$").await;
+        run(&mut session, "SAVEPOINT s / DELETE FROM t / ROLLBACK TO s / UPDATE t SET n = 21 WHERE id = 1").await;
+        run(&mut session, "UPDATE t SET id = 2 / UPDATE t SET id = 1 / DELETE FROM t / COMMIT").await;
+        let updates = String::from_iter((0..21).map(|n| format!("t -1,{n}, +1,{},; ", n + 1)));
+        let expected = format!("t +1,0,; {updates}t -1,21, +2,21,; t -2,21, +1,21,; t -1,21,");
+        assert_eq!(observation.changes().await.join("; ").replace('x', ""), expected);
+    }
 }
 
 #[tokio::test]
-async fn a_table_that_is_published_during_the_transaction_is_sent_whole() {
+async fn no_change_violates_an_exclusion_constraint() {
     let local = local();
     let gateway = gateway(&local).await;
-    let (mut writer, mut other) = (connect(&gateway), connect(&gateway));
-    run(&mut writer, "CREATE TABLE t (id int PRIMARY KEY) / CREATE TABLE u (id int PRIMARY KEY)").await;
-    run(&mut writer, "BEGIN / ALTER TABLE u ADD v int / INSERT INTO u VALUES (5, 6)").await;
-    run(&mut writer, "TRUNCATE t / INSERT INTO t VALUES (1)").await;
-    run(&mut other, "CREATE PUBLICATION everything FOR ALL TABLES").await;
-    let observation = Observation::begin(&local, &gateway).await;
-    run(&mut writer, "COMMIT").await;
-    assert_eq!(observation.changes().await, ["u +5,6", "truncate 1", "t +1"]);
+    let mut session = connect(&gateway);
+    run(&mut session, "CREATE TABLE t (id int PRIMARY KEY, n int, EXCLUDE USING gist (int4range(n, n + 2) WITH &&))")
+        .await;
+    run(&mut session, "INSERT INTO t VALUES (1, 0), (2, 2) / CREATE PUBLICATION p FOR TABLE t").await;
+    for (statement, expected) in [
+        ("UPDATE t SET n = n + 1", "t -2,2 +2,3; t -1,0 +1,1"),
+        ("UPDATE t SET n = n + 1 WHERE id IN (1, 2)", "t -2,3 +2,4; t -1,1 +1,2"),
+        ("UPDATE t SET n = n - 1", "t -1,2 +1,1; t -2,4 +2,3"),
+        ("UPDATE t SET n = 4 - n", "t -1,1; t -2,3 +2,1; t +1,3"),
+    ] {
+        let observation = Observation::begin(&local, &gateway).await;
+        run(&mut session, statement).await;
+        assert_eq!(observation.changes().await.join("; "), expected, "{statement}");
+    }
+    let swap = "MERGE INTO t USING (VALUES (1), (2)) AS s (id) ON s.id = t.id WHEN MATCHED THEN UPDATE SET n = 4 - n";
+    assert!(format!("{:?}", rows(&mut session, swap).await).contains("23P01"));
 }

@@ -15,6 +15,7 @@ mod batch;
 pub mod bulk;
 pub mod conflict;
 pub mod expression_indexes;
+mod history_budget;
 pub mod loader;
 pub mod locking;
 pub mod order;

@@ -2,19 +2,39 @@
 //!
 //! The rows of one UPDATE may take each other's unique keys, as in `SET id = id + 1`. A subscriber checks its unique
 //! indexes after each row, so the row that frees a key must come before the row that takes it. If rows swap keys, no
-//! such order exists. One of them is then deleted first, and inserted again after the others.
+//! such order exists. One of them is then deleted first, and inserted again after the others. The same
+//! holds for the ranges of exclusion constraints.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use catalog::{Table, error::SqlResult};
 
-/// The unique keys that the update of one row frees and takes.
+use super::Target;
+use crate::codec::ExclusionKey;
+
+/// The keys that the update of one row frees and takes.
 #[derive(Clone, Debug, Default)]
 pub struct KeyChanges {
-    /// The keys that only the old row has.
+    /// The unique keys that only the old row has, and its index entries for `exclusions`.
     pub freed: Vec<Bytes>,
-    /// The keys that only the new row has.
+    /// The unique keys that only the new row has.
     pub taken: Vec<Bytes>,
+    /// The changes under exclusion constraints that are not deferrable.
+    pub exclusions: Vec<ExclusionChange>,
+}
+
+/// The keys of an updated row in one exclusion constraint. A key is `None` if it conflicts with nothing.
+#[derive(Clone, Debug)]
+pub struct ExclusionChange {
+    /// The row's table.
+    pub table: Table,
+    /// The position of the constraint's index in [`Target::indexes`].
+    pub index: usize,
+    /// The key before the update.
+    pub old: Option<ExclusionKey>,
+    /// The key after the update.
+    pub new: Option<ExclusionKey>,
 }
 
 /// One change that a subscriber applies, with the position of its row in the batch.
@@ -38,10 +58,11 @@ enum RowState {
     Done,
 }
 
-/// Returns steps that apply all `updates` without ever duplicating a unique key. Independent rows keep their order.
-pub fn applicable_steps(updates: &[&KeyChanges]) -> Vec<Step> {
-    let freed = updates.iter().enumerate().flat_map(|(at, update)| update.freed.iter().map(move |key| (key, at)));
-    let holders = BTreeMap::from_iter(freed);
+/// Returns steps that apply all `updates` without ever violating a unique or exclusion constraint. Independent rows keep
+/// their order. Fails if an operator of an exclusion constraint does.
+pub fn applicable_steps(updates: &[&KeyChanges]) -> SqlResult<Vec<Step>> {
+    let freed = updates.iter().enumerate().flat_map(|(at, update)| update.freed.iter().map(move |key| (&key[..], at)));
+    let mut holders = BTreeMap::from_iter(freed);
     let (mut states, mut steps) = (vec![RowState::Unvisited; updates.len()], Vec::with_capacity(updates.len()));
     let mut stack = Vec::from_iter((0..updates.len()).rev());
     while let Some(at) = stack.pop() {
@@ -50,22 +71,48 @@ pub fn applicable_steps(updates: &[&KeyChanges]) -> Vec<Step> {
             RowState::Unvisited => states[at] = RowState::Waiting,
             RowState::Waiting | RowState::Deleted => {}
         }
-        let holder = (updates[at].taken.iter().filter_map(|key| holders.get(key).copied()))
-            .find(|holder| *holder != at && matches!(states[*holder], RowState::Unvisited | RowState::Waiting));
-        match holder {
+        let (row, state, step) = match blocking_row(at, updates, &holders)? {
             Some(holder) if states[holder] == RowState::Waiting => {
-                states[holder] = RowState::Deleted;
-                steps.push(Step::Delete(holder));
                 stack.push(at);
+                (holder, RowState::Deleted, Step::Delete(holder))
             }
-            Some(holder) => stack.extend([at, holder]),
-            None => {
-                steps.push(if states[at] == RowState::Deleted { Step::Insert(at) } else { Step::Update(at) });
-                states[at] = RowState::Done;
+            Some(holder) => {
+                stack.extend([at, holder]);
+                continue;
+            }
+            None if states[at] == RowState::Deleted => (at, RowState::Done, Step::Insert(at)),
+            None => (at, RowState::Done, Step::Update(at)),
+        };
+        states[row] = state;
+        steps.push(step);
+        updates[row].freed.iter().for_each(|key| _ = holders.remove(&key[..]));
+    }
+    Ok(steps)
+}
+
+/// Returns another row whose old version conflicts with the new version of the row `at`. `holders` has the rows that
+/// still hold their old keys, by those keys.
+fn blocking_row(at: usize, updates: &[&KeyChanges], holders: &BTreeMap<&[u8], usize>) -> SqlResult<Option<usize>> {
+    let mut duplicates = updates[at].taken.iter().filter_map(|key| holders.get(&key[..]).copied());
+    if let Some(holder) = duplicates.find(|holder| *holder != at) {
+        return Ok(Some(holder));
+    }
+    for change in &updates[at].exclusions {
+        let (Some(new), target) = (&change.new, Target::of(&change.table)) else { continue };
+        let index = &target.indexes[change.index];
+        for span in index.conflict_spans(new)? {
+            let entries = holders.range(&span.start[..]..).take_while(|(entry, _)| span.contains(entry));
+            for holder in entries.map(|(_, holder)| *holder).filter(|holder| *holder != at) {
+                let other = updates[holder].exclusions.iter().find(|other| other.index == change.index);
+                if let Some(old) = other.and_then(|other| other.old.as_ref())
+                    && index.conflicts(new, old)?
+                {
+                    return Ok(Some(holder));
+                }
             }
         }
     }
-    steps
+    Ok(None)
 }
 
 #[cfg(test)]
@@ -90,8 +137,12 @@ mod tests {
 
     fn steps(old: &[Row], new: &[Row]) -> Vec<Step> {
         let only = |own: &Row, other: &Row| own.iter().filter(|key| !other.contains(key)).cloned().collect();
-        let changes = old.iter().zip(new).map(|(old, new)| KeyChanges { freed: only(old, new), taken: only(new, old) });
-        applicable_steps(&Vec::from_iter(&Vec::from_iter(changes)))
+        let changes = old.iter().zip(new).map(|(old, new)| KeyChanges {
+            freed: only(old, new),
+            taken: only(new, old),
+            exclusions: Vec::new(),
+        });
+        applicable_steps(&Vec::from_iter(&Vec::from_iter(changes))).unwrap()
     }
 
     proptest! {

@@ -2,16 +2,20 @@
 //! execution.
 //!
 //! ```text
-//!   a row of an existing table   ──► the write history of its key (kv::mvcc::history)
-//!   a row in a new storage id    ──► Note::Rows (catalog::decoding_notes)
-//!   a row that own DDL publishes ──► Note::Rows
-//!   TRUNCATE, a message          ──► Note::Truncate, Note::Message
-//!   the transaction's own DDL    ──► Note::Definitions, before the next change
+//!   a row of an existing table                ──► the write history of its key (kv::mvcc::history)
+//!   a row in a new storage id                 ──► Note::Rows (catalog::decoding_notes)
+//!   a row whose history is full               ──► Note::Rows
+//!   a row of a table published meanwhile      ──► Note::Rows
+//!   TRUNCATE, a message                       ──► Note::Truncate, Note::Message
+//!   own DDL, others' changes of publications  ──► Note::Definitions, before the next change
 //! ```
 //!
 //! The rows of a table that the transaction has created, truncated or rewritten, and those of a bulk load, are stored
 //! by other KV transactions, among copies that are no changes. So they are recorded as notes, and everything that a
 //! decoder needs commits and rolls back together.
+//!
+//! A change is sent under the publications of its statement, but a decoder has the catalog of the commit. If other
+//! sessions have changed publications in between, the commit notes them as they were at the first write.
 //!
 //! The session attaches a recorder to its KV transactions if the database has a publication. Otherwise a write only
 //! finds that there is none.
@@ -25,13 +29,16 @@ use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, TableDescriptor,
     changes::CatalogChanges,
-    decoding_notes::{self, BEFORE_ALL, Definitions, FIRST_SEQUENCE, IN_NOTES, Note, RowWrite},
+    decoding_notes::{self, BEFORE_ALL, Definitions, FIRST_SEQUENCE, Note, RowWrite},
     error::SqlResult,
 };
 use kv::Txn;
 use parking_lot::Mutex;
 
-use super::order::{KeyChanges, Step, applicable_steps};
+use super::{
+    history_budget::HistoryBudget,
+    order::{KeyChanges, Step, applicable_steps},
+};
 
 /// A bulk load writes a note for this many bytes of rows.
 const NOTE_BYTES: usize = 256 << 10;
@@ -52,39 +59,41 @@ pub struct ChangeRecorder {
     owner: Option<Txn>,
 }
 
+#[derive(Default)]
 struct State {
     database: u32,
-    /// The transaction's current catalog, and the ids of the definitions that it has changed.
+    /// The transaction's current catalog, and the ids of the definitions that a decoder needs of it.
     catalog: Arc<CatalogSnapshot>,
     changed: Vec<u32>,
     noted: NotedCatalog,
     /// Whether `noted` is up to date with `catalog`.
     is_noted: bool,
-    /// The catalog without the transaction's changes.
-    committed: Arc<CatalogSnapshot>,
-    /// The results of [`State::form_of`] for these catalogs, by table id.
-    forms: BTreeMap<u32, Option<Form>>,
+    /// The committed catalog at the transaction's first write; empty if the database had no publication then.
+    initial: Arc<CatalogSnapshot>,
+    /// The results of [`State::place_of`], by table id.
+    places: BTreeMap<u32, Option<RecordPlace>>,
     /// The ids of the tables whose changes are not recorded, even if they are published.
     excluded: BTreeSet<u32>,
+    histories: HistoryBudget,
     next_sequence: u64,
     note_count: u64,
 }
 
 /// Where the changes of a table are recorded.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum RecordPlace {
     History,
     Note,
 }
 
 /// An updated row that has been written, and waits for [`record_updates`].
 pub struct RowUpdate {
+    pub(super) table: u32,
     pub(super) old_key: Bytes,
-    /// The old value, if [`TableRecorder::needs_old_values`].
-    pub(super) old: Option<Bytes>,
+    pub(super) old: Bytes,
     pub(super) key: Bytes,
     pub(super) value: Bytes,
-    pub(super) unique_keys: KeyChanges,
+    pub(super) keys: KeyChanges,
 }
 
 impl ChangeRecorder {
@@ -96,18 +105,7 @@ impl ChangeRecorder {
     /// Gives the session's KV transaction a recorder, unless it has one. `database` is the id of its database.
     pub fn attach(txn: &Txn, database: u32) {
         if Self::of(txn).is_none() {
-            let state = State {
-                database,
-                catalog: Arc::default(),
-                changed: Vec::new(),
-                noted: NotedCatalog::default(),
-                is_noted: true,
-                committed: Arc::default(),
-                forms: BTreeMap::new(),
-                excluded: BTreeSet::new(),
-                next_sequence: FIRST_SEQUENCE,
-                note_count: 0,
-            };
+            let state = State { database, next_sequence: FIRST_SEQUENCE, ..State::default() };
             txn.attach(ChangeRecorder { state: Arc::new(Mutex::new(state)), owner: None });
         }
     }
@@ -119,19 +117,43 @@ impl ChangeRecorder {
         }
     }
 
-    /// Sets the catalog under which the following changes are made. It is `committed` with the transaction's `changes`.
+    /// Sets the catalog under which the session's transaction `txn` makes its following changes. It is `committed` with
+    /// the transaction's `changes`.
     pub fn set_catalog(
         &self,
-        catalog: &Arc<CatalogSnapshot>,
-        committed: &Arc<CatalogSnapshot>,
+        txn: &Txn,
+        (catalog, committed): (&Arc<CatalogSnapshot>, &Arc<CatalogSnapshot>),
         changes: Option<&CatalogChanges>,
     ) {
         let mut state = self.state.lock();
-        if !Arc::ptr_eq(&state.catalog, catalog) || !Arc::ptr_eq(&state.committed, committed) {
-            state.changed = changes.map(changed_ids).unwrap_or_default();
-            (state.catalog, state.committed, state.is_noted) = (Arc::clone(catalog), Arc::clone(committed), false);
-            state.forms.clear();
+        if !Arc::ptr_eq(&state.initial, committed) && state.next_sequence == FIRST_SEQUENCE && txn.write_count() == 0 {
+            (state.initial, state.places) = (Arc::clone(committed), BTreeMap::new());
+        } else if Arc::ptr_eq(&state.catalog, catalog) {
+            return;
         }
+        let mut changed = changes.map(changed_ids).unwrap_or_default();
+        if !Arc::ptr_eq(&state.initial, catalog) {
+            changed.extend(state.initial.publication_changes(catalog));
+        }
+        (state.catalog, state.changed, state.is_noted) = (Arc::clone(catalog), changed, false);
+        state.places.retain(|_, place| *place == Some(RecordPlace::History));
+    }
+
+    /// Notes the publications as they were at the first write of `txn`, where the newest catalog `committed` has others.
+    /// Call it just before the commit.
+    pub fn finish(&self, txn: &Txn, committed: &Arc<CatalogSnapshot>) -> SqlResult<()> {
+        let mut state = self.state.lock();
+        if Arc::ptr_eq(&state.initial, committed) || state.next_sequence == FIRST_SEQUENCE {
+            return Ok(());
+        }
+        let initial = Arc::clone(&state.initial);
+        for note in definition_notes(&initial, &initial.publication_changes(committed)) {
+            state.write_note(txn, BEFORE_ALL, note)?;
+        }
+        let with_histories = state.places.iter().filter(|(_, place)| **place == Some(RecordPlace::History));
+        let tables = with_histories.filter_map(|(id, _)| committed.by_id(*id));
+        let unpublished = Vec::from_iter(tables.filter(|own| !committed.publishes(own.id)).map(|own| own.storage_id));
+        if unpublished.is_empty() { Ok(()) } else { state.write_note(txn, BEFORE_ALL, Note::Unpublished(unpublished)) }
     }
 
     /// Returns what the notes so far say about the catalog, for a savepoint.
@@ -185,46 +207,35 @@ impl ChangeRecorder {
 pub(super) struct TableRecorder<'a> {
     recorder: &'a ChangeRecorder,
     txn: &'a Txn,
-    form: Form,
+    place: RecordPlace,
 }
 
 impl<'a> TableRecorder<'a> {
     /// Returns `None` unless `txn` records the changes of the table with this id.
     pub(super) fn new(txn: &'a Txn, table: u32) -> Option<Self> {
         let recorder = ChangeRecorder::of(txn)?;
-        let form = recorder.state.lock().form_of(table)?;
-        Some(TableRecorder { recorder, txn, form: if recorder.owner.is_some() { Form::Note } else { form } })
-    }
-
-    /// Returns whether an update or delete must bring the row's old value, which a change feed cannot supply.
-    pub(super) fn needs_old_values(self) -> bool {
-        self.form == Form::Note
+        let place = recorder.state.lock().place_of(table)?;
+        Some(TableRecorder { recorder, txn, place: if recorder.owner.is_some() { RecordPlace::Note } else { place } })
     }
 
     /// Records the insert or delete of a row that has just been written.
     pub(super) fn record(self, key: Bytes, old: Option<Bytes>, new: Option<Bytes>) -> SqlResult<()> {
-        self.store(RowWrite { sequence: self.recorder.next_sequence(self.txn)?, key, old, new }, false)
+        self.store(RowWrite { sequence: self.recorder.next_sequence(self.txn)?, key, old, new })
     }
 
     fn record_update(self, update: &RowUpdate) -> SqlResult<()> {
         let sequence = self.recorder.next_sequence(self.txn)?;
-        let (old, new) = (update.old.clone(), Some(update.value.clone()));
-        if update.key == update.old_key {
-            let KeyChanges { freed, taken } = &update.unique_keys;
-            let write = RowWrite { sequence, key: update.key.clone(), old, new };
-            return self.store(write, freed.is_empty() && taken.is_empty());
+        let (mut old, new) = (Some(update.old.clone()), Some(update.value.clone()));
+        if update.key != update.old_key {
+            self.store(RowWrite { sequence, key: update.old_key.clone(), old: old.take(), new: None })?;
         }
-        self.store(RowWrite { sequence, key: update.old_key.clone(), old, new: None }, false)?;
-        self.store(RowWrite { sequence, key: update.key.clone(), old: None, new }, false)
+        self.store(RowWrite { sequence, key: update.key.clone(), old, new })
     }
 
-    fn store(self, write: RowWrite, keeps_unique_keys: bool) -> SqlResult<()> {
-        if self.form == Form::History {
-            return Ok(self.txn.record_write(write.key, write.sequence, write.new, keeps_unique_keys)?);
-        }
-        if self.recorder.owner.is_none() {
-            // A decoder also reads the row's version if another session publishes the table meanwhile.
-            self.txn.record_write(write.key.clone(), IN_NOTES, None, true)?;
+    fn store(self, write: RowWrite) -> SqlResult<()> {
+        let bytes = write.new.as_ref().map_or(0, Bytes::len);
+        if self.place == RecordPlace::History && self.recorder.state.lock().histories.admit(&write.key, bytes) {
+            return Ok(self.txn.record_write(write.key, write.sequence, write.new)?);
         }
         self.recorder.note_at(self.txn, write.sequence, Note::Rows(vec![write]))
     }
@@ -239,18 +250,32 @@ fn changed_ids(changes: &CatalogChanges) -> Vec<u32> {
         .collect()
 }
 
+/// Returns the notes that give a decoder the definitions with these ids, as `catalog` has or lacks them.
+fn definition_notes(catalog: &CatalogSnapshot, ids: &[u32]) -> Vec<Note> {
+    let is_short = |id: &u32| {
+        catalog.object(*id).is_none_or(|own| own.statements.iter().map(String::len).sum::<usize>() < NOTE_BYTES)
+    };
+    let note = |ids: &[u32]| {
+        Note::Definitions(Definitions {
+            dropped: ids.iter().copied().filter(|id| !catalog.has(*id)).collect(),
+            objects: ids.iter().filter_map(|id| catalog.object(*id)).cloned().collect(),
+            tables: ids.iter().filter_map(|id| catalog.by_id(*id)).cloned().collect(),
+        })
+    };
+    ids.chunk_by(|a, b| is_short(a) && is_short(b)).flat_map(|run| run.chunks(DEFINITIONS_PER_NOTE)).map(note).collect()
+}
+
 impl State {
-    /// Returns how the changes of the table with this id are recorded, if at all.
+    /// Returns where the changes of the table with this id are recorded, if at all.
     ///
-    /// A decoder reads the versions of the tables that the committed catalog publishes. So they need histories even
-    /// after the transaction has unpublished them, to tell the later writes from the earlier ones. A table that only
-    /// the transaction publishes needs notes.
-    fn form_of(&mut self, table: u32) -> Option<Form> {
-        let form = *self.forms.entry(table).or_insert_with(|| match self.committed.publishes(table) {
-            true => Some(Form::History),
-            false => self.catalog.publishes(table).then_some(Form::Note),
+    /// A history has no old values, so it must begin with the row's first write. That is certain only for a table that
+    /// was published from the start.
+    fn place_of(&mut self, table: u32) -> Option<RecordPlace> {
+        let place = *self.places.entry(table).or_insert_with(|| match self.initial.publishes(table) {
+            true => Some(RecordPlace::History),
+            false => self.catalog.publishes(table).then_some(RecordPlace::Note),
         });
-        form.filter(|_| !self.excluded.contains(&table))
+        place.filter(|_| !self.excluded.contains(&table))
     }
 
     fn take_sequence(&mut self) -> u64 {
@@ -275,42 +300,30 @@ impl State {
         };
         let ids = BTreeSet::from_iter(known.iter().chain(&self.changed).copied());
         let is_stale = |id: &u32| !known.contains(id) || entry(&before, *id) != entry(&catalog, *id);
-        let stale = Vec::from_iter(ids.iter().copied().filter(is_stale));
-        let is_short = |id: &u32| {
-            catalog.object(*id).is_none_or(|own| own.statements.iter().map(String::len).sum::<usize>() < NOTE_BYTES)
-        };
-        for stale in stale.chunk_by(|a, b| is_short(a) && is_short(b)).flat_map(|run| run.chunks(DEFINITIONS_PER_NOTE))
-        {
-            let definitions = Definitions {
-                dropped: stale.iter().copied().filter(|id| !catalog.has(*id)).collect(),
-                objects: stale.iter().filter_map(|id| catalog.object(*id)).cloned().collect(),
-                tables: stale.iter().filter_map(|id| catalog.by_id(*id)).cloned().collect(),
-            };
+        for note in definition_notes(&catalog, &Vec::from_iter(ids.iter().copied().filter(is_stale))) {
             let sequence = self.take_sequence();
-            self.write_note(txn, sequence, Note::Definitions(definitions))?;
+            self.write_note(txn, sequence, note)?;
         }
         self.noted = NotedCatalog(Some((catalog, Arc::new(ids))));
         Ok(())
     }
 }
 
-/// Records updates whose rows may have taken each other's unique keys, each with the KV transaction that has written
-/// it. They are numbered in an order that a subscriber can apply.
+/// Records updates whose rows may have taken each other's unique keys or excluded ranges, each with the KV transaction
+/// that has written it. They are numbered in an order that a subscriber can apply.
 pub fn record_updates(updates: &[(&Txn, RowUpdate)]) -> SqlResult<()> {
     let steps = match updates {
         [] => return Ok(()),
         [_] => vec![Step::Update(0)],
-        _ => applicable_steps(&Vec::from_iter(updates.iter().map(|(_, update)| &update.unique_keys))),
+        _ => applicable_steps(&Vec::from_iter(updates.iter().map(|(_, update)| &update.keys)))?,
     };
     for step in steps {
         let (Step::Update(at) | Step::Delete(at) | Step::Insert(at)) = step;
         let (txn, update) = &updates[at];
-        let Some(recorder) = ChangeRecorder::of(txn) else { continue };
-        let form = if update.old.is_some() { Form::Note } else { Form::History };
-        let table = TableRecorder { recorder, txn, form };
+        let Some(table) = TableRecorder::new(txn, update.table) else { continue };
         match step {
             Step::Update(_) => table.record_update(update)?,
-            Step::Delete(_) => table.record(update.old_key.clone(), update.old.clone(), None)?,
+            Step::Delete(_) => table.record(update.old_key.clone(), Some(update.old.clone()), None)?,
             Step::Insert(_) => table.record(update.key.clone(), None, Some(update.value.clone()))?,
         }
     }

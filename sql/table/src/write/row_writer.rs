@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use catalog::{
     error::{SqlError, SqlResult},
+    foreign_key::Deferral,
     planted::{Planted, PlantedSlot},
     types::Datum,
 };
@@ -20,7 +21,7 @@ use kv::Txn;
 
 use super::{
     PendingKeys, Target,
-    order::KeyChanges,
+    order::{ExclusionChange, KeyChanges},
     recorder::{RowUpdate, TableRecorder},
     target::Change,
 };
@@ -64,6 +65,11 @@ impl NewVersion {
     pub fn unique_keys(&self) -> impl Iterator<Item = &Bytes> {
         let entries = self.entries.iter().filter(|(_, entry)| entry.unique).map(|(_, entry)| &entry.key);
         self.value.iter().map(|_| &self.key).chain(entries)
+    }
+
+    /// Returns whether the row may need a key that a later row of its statement frees, here or on a subscriber.
+    pub fn takes_keys(&self) -> bool {
+        self.unique_keys().next().is_some() || self.update.as_ref().is_some_and(|own| !own.keys.exclusions.is_empty())
     }
 }
 
@@ -109,7 +115,7 @@ impl<'a> RowWriter<'a> {
             false => self.txn.delete(key.clone())?,
         }
         if let Some(recorder) = self.recorder() {
-            recorder.record(key.clone(), self.old_value(recorder, row)?, None)?;
+            recorder.record(key.clone(), Some(self.target.codec.value(row)?), None)?;
         }
         for index in &self.target.indexes {
             for entry in self.entries(index, row, key)? {
@@ -126,13 +132,14 @@ impl<'a> RowWriter<'a> {
         let (key, value) = (target.codec.key(row)?, self.value(row)?);
         let mut new =
             NewVersion { key: key.clone(), value: None, entries: Vec::new(), freed: Vec::new(), update: None };
-        if let Some(recorder) = self.recorder() {
+        if target.is_recorded(self.txn) {
             new.update = Some(Box::new(RowUpdate {
+                table: target.table.id,
                 old_key: old_key.clone(),
-                old: self.old_value(recorder, old)?,
+                old: target.codec.value(old)?,
                 key: key.clone(),
                 value: value.clone(),
-                unique_keys: KeyChanges::default(),
+                keys: self.exclusion_changes(change)?,
             }));
         }
         if key == *old_key {
@@ -171,9 +178,10 @@ impl<'a> RowWriter<'a> {
     /// If the table is published, returns the update. The caller must pass those of a batch to
     /// [`record_updates`](super::recorder::record_updates).
     pub fn finish_update(&mut self, mut new: NewVersion, row: &[Datum]) -> SqlResult<Option<RowUpdate>> {
-        let update = new.update.take().map(|update| {
-            let unique_keys = KeyChanges { freed: new.freed.clone(), taken: new.unique_keys().cloned().collect() };
-            RowUpdate { unique_keys, ..*update }
+        let update = new.update.take().map(|mut update| {
+            update.keys.freed.append(&mut new.freed);
+            update.keys.taken.extend(new.unique_keys().cloned());
+            *update
         });
         if let Some(value) = new.value {
             self.pending.add_new(self.txn, &new.key, &new.key);
@@ -193,9 +201,17 @@ impl<'a> RowWriter<'a> {
         TableRecorder::new(self.txn, self.target.table.id)
     }
 
-    /// Encodes the row that a recorded update or delete replaces, if the recorder needs it.
-    fn old_value(&self, recorder: TableRecorder<'_>, old: &[Datum]) -> SqlResult<Option<Bytes>> {
-        recorder.needs_old_values().then(|| self.target.codec.value(old)).transpose()
+    /// Returns what an update changes under the exclusion constraints that a subscriber checks after each row.
+    fn exclusion_changes(&self, Change { old_key, old, row }: &Change) -> SqlResult<KeyChanges> {
+        let mut keys = KeyChanges::default();
+        for (at, index) in self.target.indexes.iter().enumerate() {
+            if index.exclusion() == Some(Deferral::Never) && index.is_affected(old, row) {
+                keys.freed.extend(self.entries(index, old, old_key)?.into_iter().map(|entry| entry.key));
+                let (old, new) = (index.exclusion_key(old, self.evaluator)?, index.exclusion_key(row, self.evaluator)?);
+                keys.exclusions.push(ExclusionChange { table: self.target.table.clone(), index: at, old, new });
+            }
+        }
+        Ok(keys)
     }
 
     fn value(&self, row: &[Datum]) -> SqlResult<Bytes> {

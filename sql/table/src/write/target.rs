@@ -100,8 +100,16 @@ impl Target {
     /// Returns the value for [`Change::old`]: a copy of the row before the update, or an empty row if no index or
     /// foreign key needs it, nor the recorder of `txn`.
     pub fn kept(&self, txn: &Txn, row: &[Datum]) -> Vec<Datum> {
-        let is_recorded = TableRecorder::new(txn, self.table.id).is_some_and(TableRecorder::needs_old_values);
-        if self.indexes.is_empty() && !self.table.is_linked() && !is_recorded { Vec::new() } else { row.to_vec() }
+        if self.indexes.is_empty() && !self.table.is_linked() && !self.is_recorded(txn) {
+            Vec::new()
+        } else {
+            row.to_vec()
+        }
+    }
+
+    /// Returns whether `txn` records its changes of the table for logical decoding.
+    pub fn is_recorded(&self, txn: &Txn) -> bool {
+        TableRecorder::new(txn, self.table.id).is_some()
     }
 
     /// Returns the row lock mode of an UPDATE. As in PostgreSQL, it is weaker if no key value changes (manual, 13.3.2).

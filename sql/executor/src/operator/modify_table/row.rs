@@ -276,6 +276,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             return Ok(stale);
         }
         self.finish_updates()?;
+        self.check_recorded_exclusions(table)?;
         self.writer(table).delete(key, row, moves)?;
         self.count(table, Operation::Delete, row_bytes(row))?;
         self.queue_events(table, Operation::Delete, [Some(row), None], moves)?;
@@ -316,13 +317,14 @@ impl<'a> ModifyTableCall<'a, '_> {
         )? {
             return Ok(stale);
         }
+        self.check_recorded_exclusions(table)?;
         let (new, bytes) = (self.writer(table).begin_update(&change)?, row_bytes(&change.row));
         // The stored value of the old row is at hand only until the next row is read.
         let may_wait = self.node.kind == WriteKind::Update
             && self.state.is_only_write
             && !self.node.effects.is_observed
             && !table.triggers(Operation::Update).after.iter().any(pg::Trigger::reads_versions);
-        if !may_wait || (self.state.unfinished.is_empty() && new.unique_keys().next().is_none()) {
+        if !may_wait || (self.state.unfinished.is_empty() && !new.takes_keys()) {
             record_updates(self.finish_update(table, &change, new)?.as_slice())?;
             return self.finish_row(Row::Stored(table, &change.row), Operation::Update).map(|()| Outcome::Written);
         }
@@ -334,6 +336,15 @@ impl<'a> ModifyTableCall<'a, '_> {
             self.settle()?;
         }
         Ok(Outcome::Written)
+    }
+
+    /// Checks the rows of a published table whose order of changes is fixed, before another row gives up its excluded
+    /// range. A subscriber would stop at a conflict that only a later change removes.
+    fn check_recorded_exclusions(&mut self, table: &ResultTable) -> SqlResult<()> {
+        let is_due = table.table().has_exclusion()
+            && self.state.unfinished.is_empty()
+            && table.target.is_recorded(self.session.reader.txn(table.table().storage_id));
+        if is_due { self.execution.check_immediate_exclusions() } else { Ok(()) }
     }
 
     /// Writes the new keys of an updated row. If the table is published, returns what [`record_updates`] needs.

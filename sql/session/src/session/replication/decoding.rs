@@ -116,7 +116,8 @@ impl SessionHost<'_> {
         }
         let closing = replication::closed_timestamp(session.gateway.client(), &*self.guard.clock);
         let present = Lsn::at(self.guard.block_on(closing)??);
-        let mut decoder = self.guard.block_on(session.decoder(slot.confirmed(), options))??;
+        let mut decoder =
+            self.guard.block_on(session.decoder(slot.begin_read(Lsn::default(), &options)?, options))??;
         decoder.stop_at(request.end.map_or(present, |end| end.min(present)));
         let mut result = ChangeRows::default();
         'batches: while !decoder.is_caught_up() {

@@ -140,7 +140,8 @@ impl Session {
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
         let slot = self.acquire_slot(slot).await?;
-        let decoder = self.decoder(start.max(slot.confirmed()), OutputOptions::parse(options)?).await?;
+        let options = OutputOptions::parse(options)?;
+        let decoder = self.decoder(slot.begin_read(start, &options)?, options).await?;
         let end_position = Lsn::at(self.closed_timestamp().await?);
         // On a thread of its own the connection would block while it reads from the client, and so stop sending.
         thread::leave().await;

@@ -111,7 +111,8 @@ impl Session {
             return Err(unusable(format!("cannot copy invalidated replication slot \"{source}\"")));
         }
         let start = status.record.start();
-        self.create_slot_at(name, plugin, temporary.unwrap_or(status.record.is_temporary), start).await?;
+        self.check_new_slot(name, plugin)?;
+        self.store_slot(name, temporary.unwrap_or(status.record.is_temporary), status.record).await?;
         Ok(start)
     }
 

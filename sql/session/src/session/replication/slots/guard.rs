@@ -13,7 +13,7 @@ use futures::FutureExt;
 use kv::Instant;
 use parking_lot::Mutex;
 use proto::{Timestamp, wire::SenderStatus};
-use replication::Lsn;
+use replication::{Lsn, OutputOptions};
 
 use super::{check_valid, in_use};
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
     replication_slots::{
         self as slots,
         maintenance::GRACE,
-        record::{Slot, age, idle_position},
+        record::{ChangeSelection, Slot, age, idle_position},
     },
     session::Session,
 };
@@ -71,13 +71,21 @@ struct AcquisitionState {
     failure: Option<SqlError>,
     /// The transactions and bytes that the record does not count yet.
     counts: (u64, u64),
+    /// What the reader has asked for.
+    selection: Option<ChangeSelection>,
 }
 
 impl SlotGuard {
     pub(super) fn new(session: &Session, slot: Slot, claim: SlotClaim) -> SlotGuard {
         let (config, catalog) = (session.gateway.config().clone(), Arc::clone(&session.catalog));
         let (backend, verified) = (Arc::clone(&session.backend), config.clock.now());
-        let state = Mutex::new(AcquisitionState { confirmed: slot.start(), verified, failure: None, counts: (0, 0) });
+        let state = Mutex::new(AcquisitionState {
+            confirmed: slot.start(),
+            verified,
+            failure: None,
+            counts: (0, 0),
+            selection: None,
+        });
         let acquisition = Arc::new(Acquisition { config, catalog, backend, slot, state });
         let GatewayConfig { spawn, clock, .. } = &acquisition.config;
         spawn.spawn(keep_verifying(Arc::downgrade(&acquisition), Arc::clone(clock)).boxed());
@@ -87,6 +95,15 @@ impl SlotGuard {
     /// Returns the position from which the slot is to be read.
     pub(crate) fn confirmed(&self) -> Lsn {
         self.acquisition.state.lock().confirmed
+    }
+
+    /// Begins to read with `options`, and returns the position to start at: `start`, unless the slot is past it. Fails
+    /// with 55000 if the slot has skipped changes that these options may select.
+    pub(crate) fn begin_read(&self, start: Lsn, options: &OutputOptions) -> SqlResult<Lsn> {
+        let selection = ChangeSelection::from(options);
+        self.acquisition.slot.check_selection(start, &selection)?;
+        self.acquisition.state.lock().selection = Some(selection);
+        Ok(start.max(self.confirmed()))
     }
 
     /// Moves the slot durably to `flushed`, but neither backwards nor beyond the present. Each move is a commit, so the
@@ -163,6 +180,7 @@ impl Acquisition {
         let keep_time = slots::keep_time(self.catalog.current().roles());
         let idle_until = self.backend.sender().as_ref().and_then(idle_position).unwrap_or_default();
         let (transactions, bytes) = std::mem::take(&mut self.state.lock().counts);
+        let selection = self.state.lock().selection.clone();
         let change = move |slot: &mut Slot, now: Timestamp| {
             if slot.holder != holder || slot.invalidated_ms != 0 {
                 return;
@@ -170,8 +188,10 @@ impl Acquisition {
             let present = Lsn::at(Timestamp::new(now.physical_ms(), 0).prev());
             slot.confirmed = slot.confirmed.max(flushed.min(present).0);
             // Skip what the client has not confirmed only to save the slot, because another reader might want it.
-            if keep_time.is_some_and(|limit| age(slot.start(), now) > limit / 2) {
-                slot.idle_until = slot.idle_until.max(idle_until.min(present).0);
+            if keep_time.is_some_and(|limit| age(slot.start(), now) > limit / 2)
+                && idle_until.min(present) > slot.start()
+            {
+                (slot.idle_until, slot.idle_selection) = (idle_until.min(present).0, selection.clone());
             }
             (slot.transactions, slot.bytes) = (slot.transactions + transactions, slot.bytes + bytes);
             slot.invalidate_if_lost(now, keep_time);

@@ -53,7 +53,7 @@ fn check_valid(slot: &Slot) -> SqlResult<()> {
 
 impl Session {
     /// Creates a logical slot in the session's database. Returns its consistent point, and the timestamp of the snapshot
-    /// that sees exactly the commits before that point. First waits for the current writers of published tables.
+    /// that sees exactly the commits before that point. First waits for the current writers in the database.
     ///
     /// Fails with 42501 without the privilege, 42602 for a bad name, 42710 if the name is taken, 53400 if there are too
     /// many slots, 25001 after a write in the transaction, and 0A000 for a plugin other than `pgoutput`.
@@ -63,14 +63,14 @@ impl Session {
         plugin: &str,
         temporary: bool,
     ) -> SqlResult<(Lsn, Timestamp)> {
-        self.check_slot_privilege()?;
-        // A running transaction may have written a table before it was published. Such writes have no history and no
-        // checked replica identity, so they must be in the snapshot and not in the stream.
-        let (gateway, catalog) = (Arc::clone(&self.gateway), self.catalog.of(self.backend.database.id));
-        let (pid, ask) = (self.backend.pid, self.ask("creating a replication slot"));
-        self.guard().run(Box::pin(gateway.writers_of_published_tables_ended(&catalog, pid, &ask))).await?;
+        self.check_new_slot(name, plugin)?;
+        // A running transaction may have written a table before it was published. No stream has such writes, so they
+        // must be in the snapshot.
+        let (gateway, txn) = (Arc::clone(&self.gateway), self.transaction.open().and_then(|open| open.txn.clone()));
+        let (waiter, ask) = ((self.backend.pid, txn.as_ref()), self.ask("creating a replication slot"));
+        self.guard().run(Box::pin(gateway.writers_of_database_ended(self.backend.database.id, waiter, &ask))).await?;
         let snapshot = self.closed_timestamp().await?;
-        self.create_slot_at(name, plugin, temporary, Lsn::at(snapshot)).await?;
+        self.store_slot(name, temporary, Slot { confirmed: Lsn::at(snapshot).0, ..Slot::default() }).await?;
         Ok((Lsn::at(snapshot), snapshot))
     }
 
@@ -127,7 +127,8 @@ impl Session {
         Holder { store, gateway: self.gateway.id(), pid: self.backend.pid, acquisition: now.0 }
     }
 
-    async fn create_slot_at(&mut self, name: &str, plugin: &str, is_temporary: bool, start: Lsn) -> SqlResult<()> {
+    fn check_new_slot(&mut self, name: &str, plugin: &str) -> SqlResult<()> {
+        self.check_slot_privilege()?;
         check_name(name)?;
         if plugin != PLUGIN {
             let hint = format!("The only output plugin is {PLUGIN}.");
@@ -139,6 +140,11 @@ impl Session {
             let message = "cannot create logical replication slot in transaction that has performed writes";
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
+        Ok(())
+    }
+
+    /// Stores a new slot with the positions of `source`.
+    async fn store_slot(&mut self, name: &str, is_temporary: bool, source: Slot) -> SqlResult<()> {
         self.gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
         let client = self.gateway.client().clone();
         maintenance::purge(&client, &self.catalog.current()).await?;
@@ -149,7 +155,9 @@ impl Session {
             id: now.0,
             database: self.backend.database.id,
             is_temporary,
-            confirmed: start.0,
+            confirmed: source.confirmed,
+            idle_until: source.idle_until,
+            idle_selection: source.idle_selection,
             holder: is_temporary.then(|| self.slot_holder(now)),
             ..Slot::default()
         };
