@@ -300,10 +300,10 @@ async fn a_slot_that_has_skipped_an_idle_stretch_refuses_other_publications() {
     session.run("CREATE TABLE u (a int); CREATE PUBLICATION q FOR TABLE u").await;
     let mut client = with_slot(&port).await;
     session.run("INSERT INTO u VALUES (1)").await;
-    let written = value(&mut session, "SELECT pg_current_wal_lsn()").await;
     start(&mut client, START).await;
-    session.run("ALTER SYSTEM SET flaredb.max_slot_keep_time = '10s'").await;
-    await_true(&mut session, &format!("SELECT restart_lsn > '{written}' FROM pg_replication_slots")).await;
+    session.run("ALTER SYSTEM SET flaredb.max_slot_keep_time = '12s'").await;
+    let lag_seconds = "(pg_current_wal_lsn() - confirmed_flush_lsn) / 8388608000";
+    await_true(&mut session, &format!("SELECT {lag_seconds} > 12 FROM pg_replication_slots, pg_sleep(0.2)")).await;
     session.run("ALTER SYSTEM RESET flaredb.max_slot_keep_time").await;
     stop(&mut client).await;
     assert_eq!(error(&mut client, &START.replace("'p'", "'q'")).await, "55000");

@@ -1,5 +1,5 @@
-//! Reads one interval of time from the change feed: first its schema changes, then the writes to the tables that are
-//! published at each moment.
+//! Reads one interval of time from the change feed: its schema changes, and the writes to the tables that are
+//! published at each moment. Most intervals have no schema change, so the first attempt reads both in one scan.
 //!
 //! All publications of the database count here, not only the reader's, so that positions are the same for all readers.
 //! An interval consists of whole milliseconds.
@@ -116,21 +116,44 @@ impl Step {
         until: Timestamp,
         publications: &[String],
     ) -> SqlResult<Step> {
+        let (client, mut step) = (&source.client, Step::new(source, cursor, until));
+        let has_publications = publications_named(&cursor.version.catalog, publications).is_ok();
+        if !has_publications || !step.read_writes(source, cursor, Some(past::version_range())).await? {
+            step = Step::new(source, cursor, until);
+            step.read_catalogs(client, cursor.since).await?;
+            step.check_publications(client, cursor, publications).await?;
+            step.read_writes(source, cursor, None).await?;
+        }
+        step.read_late_commits(client, cursor).await?;
+        Ok(step)
+    }
+
+    fn new(source: &ChangeSource, cursor: &FeedCursor, until: Timestamp) -> Self {
         let (writes, latest) = (WriteSorter::new(&source.spill), (cursor.since, cursor.latest.clone()));
         let (versions, late_commits, volume) = Default::default();
-        let mut step = Step { until, writes, versions, latest, late_commits, volume };
-        step.read_catalogs(&source.client, cursor.since).await?;
-        step.check_publications(&source.client, cursor, publications).await?;
-        let mut intervals = published_intervals(cursor, &step.versions, step.until);
-        intervals.entry((cursor.since, step.until)).or_default().push(decoding_notes::range(source.database));
+        Step { until, writes, versions, latest, late_commits, volume }
+    }
+
+    /// Reads the notes and the rows of the published tables. Gives up and returns false at a change in `unchanged`.
+    async fn read_writes(
+        &mut self,
+        source: &ChangeSource,
+        cursor: &FeedCursor,
+        unchanged: Option<KeyRange>,
+    ) -> SqlResult<bool> {
+        let mut intervals = published_intervals(cursor, &self.versions, self.until);
+        let always = unchanged.iter().cloned().chain([decoding_notes::range(source.database)]);
+        intervals.entry((cursor.since, self.until)).or_default().extend(always);
         for ((since, until), ranges) in intervals {
-            let Some(mut scan) = feed(&source.client, ranges, since, until.min(step.until), true) else { continue };
+            let Some(mut scan) = feed(&source.client, ranges, since, until.min(self.until), true) else { continue };
             while let Some(page) = scan.next_page().await? {
-                page.iter().try_for_each(|change| step.add(change))?;
+                if unchanged.as_ref().is_some_and(|range| page.iter().any(|change| range.contains(&change.key))) {
+                    return Ok(false);
+                }
+                page.iter().try_for_each(|change| self.add(change))?;
             }
         }
-        step.read_late_commits(&source.client, cursor).await?;
-        Ok(step)
+        Ok(true)
     }
 
     async fn read_late_commits(&mut self, client: &Client, cursor: &FeedCursor) -> SqlResult<()> {
