@@ -1,5 +1,5 @@
 //! `pg_table_size` and related functions (manual, 9.27.7). They return the bytes of one replica, as the stores report
-//! them.
+//! them, in whole pages.
 
 use catalog::{
     CatalogSnapshot, Table,
@@ -13,10 +13,11 @@ use catalog::{
 use futures::{StreamExt, TryStreamExt, stream};
 use proto::{
     KeyRange,
-    keyspace::{SQL_KEYSPACE, index_range, table_range},
+    keyspace::{SQL_KEYSPACE, index_range},
 };
 
 use super::Session;
+use crate::system_rows::PAGE_BYTES;
 
 /// Maximum number of key ranges whose size is requested from the stores at the same time.
 const MAX_PARALLEL: usize = 8;
@@ -35,7 +36,8 @@ impl Session {
         let client = self.gateway.client();
         let sizes = Vec::from_iter(ranges.into_iter().map(|range| client.size(range)));
         let sizes: Vec<u64> = stream::iter(sizes).buffered(MAX_PARALLEL).try_collect().await?;
-        Ok(Datum::Int8(sizes.iter().sum::<u64>() as i64))
+        // Tools divide a size by `block_size`, and do not copy a table of zero pages.
+        Ok(Datum::Int8(sizes.iter().map(|bytes| bytes.next_multiple_of(PAGE_BYTES)).sum::<u64>() as i64))
     }
 
     fn database_ranges(&self, said: &Datum) -> SqlResult<Option<Vec<KeyRange>>> {
@@ -47,12 +49,12 @@ impl Session {
         if !catalog.acts_as(catalog.user(), READ_ALL_STATS) {
             catalog.check(&Securable::database(&database), acl::CONNECT)?;
         }
-        Ok(Some(self.catalog.of(database.id).tables().map(whole).collect()))
+        Ok(Some(self.catalog.of(database.id).tables().flat_map(rows_and_indexes).collect()))
     }
 
     fn tablespace_ranges(&self, said: &Datum) -> SqlResult<Option<Vec<KeyRange>>> {
         match TABLESPACES.iter().position(|(oid, name)| means(said, *oid, name)) {
-            Some(0) => Ok(Some(self.catalog.current().tables().map(whole).collect())),
+            Some(0) => Ok(Some(self.catalog.current().tables().flat_map(rows_and_indexes).collect())),
             Some(_) => Ok(Some(Vec::new())),
             None => unknown(said, "tablespace", SqlState::UNDEFINED_OBJECT),
         }
@@ -75,8 +77,9 @@ fn unknown(said: &Datum, kind: &str, state: SqlState) -> SqlResult<Option<Vec<Ke
     }
 }
 
-fn whole(table: &Table) -> KeyRange {
-    table_range(SQL_KEYSPACE, table.storage_id)
+fn rows_and_indexes(table: &Table) -> Vec<KeyRange> {
+    let indexes = table.stored_indexes().map(|(id, _)| index_range(SQL_KEYSPACE, table.storage_id, id));
+    indexes.chain([table.rows()]).collect()
 }
 
 fn relation_ranges(catalog: &CatalogSnapshot, function: &str, arguments: &[Datum]) -> SqlResult<Option<Vec<KeyRange>>> {

@@ -19,6 +19,9 @@ use planner::plan::{SystemRelation, SystemScan};
 
 use crate::{cluster, sequence::Sequences};
 
+/// PostgreSQL's page size, which is the unit of `pg_class.relpages`.
+pub(crate) const PAGE_BYTES: u64 = 8192;
+
 /// Returns `pg_shdepend`, given the catalog of each database.
 pub async fn pg_shdepend(databases: &[Arc<CatalogSnapshot>], txn: &kv::Txn) -> SqlResult<Arc<SystemTable>> {
     let mut rows = system::pg_shdepend::rows(databases)?;

@@ -12,8 +12,7 @@ use catalog::{
 use pg::{Array, SessionSnapshot, Value};
 use table::statistics::{self, column::ColumnRecord, distribution::Distribution, elements::element_type};
 
-/// PostgreSQL's page size, which is the unit of `pg_class.relpages`.
-const PAGE_BYTES: u64 = 8192;
+use super::PAGE_BYTES;
 
 /// Returns `pg_class` with `reltuples` and `relpages` filled in for the tables that ANALYZE has sampled.
 pub async fn with_sizes(
