@@ -356,6 +356,7 @@ impl Statement {
             crate::compat::view_defaults::check(&query, runtime)?;
         }
         crate::compat::outer_references::check_lateral_target(&query)?;
+        super::ctid_scans::check_page_ranges(&query)?;
         let mut refusal = None;
         if let Some(authority) = runtime.authority() {
             names.apply_casts(&mut query);

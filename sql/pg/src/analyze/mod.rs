@@ -9,6 +9,7 @@ pub(crate) mod casts;
 mod collations;
 pub(crate) mod compat;
 mod copy_from;
+mod ctid_scans;
 pub mod current_of;
 pub mod dependencies;
 mod domain_constraints;
