@@ -393,6 +393,7 @@ impl Statement {
         let statement = Statement { query, names, refusal, collations, arbiter_condition: None };
         statement.check()?;
         statement.check_xmax_uses()?;
+        statement.check_snapshot_uses()?;
         Ok(statement)
     }
 

@@ -67,6 +67,22 @@ impl Statement {
         }
     }
 
+    /// Fails with 0A000 if the statement returns a snapshot of transaction ids beside a WAL position. A consumer does
+    /// that to skip the streamed transactions that its copy has, but their ids cannot be compared with a snapshot.
+    pub(crate) fn check_snapshot_uses(&self) -> Result<()> {
+        let returns = |prefix: &str| {
+            self.query.targets.iter().any(|target| match &target.expr.kind {
+                ExprKind::Func(call) => tree::function(call.oid).is_some_and(|own| own.body.starts_with(prefix)),
+                _ => false,
+            })
+        };
+        if returns("pg_current_snapshot") && returns("pg_current_wal_") {
+            let hint = "Transaction ids in logical decoding have no order. Copy in the snapshot of a replication slot.";
+            return Err(not_yet("pg_current_snapshot() together with a WAL position").with_hint(hint));
+        }
+        Ok(())
+    }
+
     fn reads_system_column(&self, attnum: i16) -> bool {
         let mut is_read = false;
         visit(&self.query, &mut |query| {
