@@ -7,5 +7,25 @@ SELECT pg_relation_size('named');
 INSERT INTO named SELECT 'key ' || i, i FROM generate_series(1, 20) i;
 SELECT pg_relation_size('named') / current_setting('block_size')::int AS pages;
 SELECT pg_table_size('named') % 8192, pg_indexes_size('named') % 8192, pg_total_relation_size('named') % 8192;
+-- A copy can be resumed after the last ctid that it has returned.
+DO $$
+DECLARE
+    latest tid := '(0,0)';
+    copied int := 0;
+    r record;
+BEGIN
+    FOR r IN SELECT k, ctid::text AS place FROM named LOOP
+        ASSERT r.place::tid > latest;
+        latest := r.place::tid;
+        copied := copied + 1;
+        EXIT WHEN copied = 8;
+    END LOOP;
+    FOR r IN EXECUTE 'SELECT ctid AS place, k FROM named WHERE ctid > $1' USING latest LOOP
+        ASSERT r.place > latest;
+        latest := r.place;
+        copied := copied + 1;
+    END LOOP;
+    RAISE NOTICE 'copied % rows', copied;
+END $$;
 SET client_min_messages = warning;
 DROP SCHEMA first_copy CASCADE;

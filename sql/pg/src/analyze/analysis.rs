@@ -357,6 +357,7 @@ impl Statement {
         }
         crate::compat::outer_references::check_lateral_target(&query)?;
         super::ctid_scans::check_page_ranges(&query)?;
+        super::ctid_scans::add_order(&mut query);
         let mut refusal = None;
         if let Some(authority) = runtime.authority() {
             names.apply_casts(&mut query);

@@ -1,11 +1,14 @@
 //! The queries by which tools copy a table in parts. They take `ctid` for a row's position in a file, but in FlareDB it
 //! follows from the row's key, and may lie far beyond the table's size.
 
-use rupg_analyze::{BoolOp, Expr, ExprKind, Query};
+use rupg_analyze::{BoolOp, Expr, ExprKind, Query, SortGroup, Target};
 use rupg_common::Result;
 use rupg_types::{Value, oid};
 
-use crate::parse::{parsed::not_yet, walk::visit};
+use crate::{
+    oids,
+    parse::{parsed::not_yet, walk::visit},
+};
 
 /// `pg_attribute.attnum` of `ctid`.
 const CTID: i16 = -1;
@@ -13,6 +16,9 @@ const CTID: i16 = -1;
 const TID_GE: u32 = 2792;
 /// The `pg_proc.oid` of `tidle`.
 const TID_LE: u32 = 2793;
+/// An ascending sort key of the type `tid`, with the oids of `<`, `tidlt` and `tideq`.
+const TID_ORDER: SortGroup =
+    SortGroup { target: 0, operator: 2799, sort: 2791, equal: 1292, nulls_first: false, hashable: true };
 
 fn is_ctid(expr: &Expr) -> bool {
     expr.ty == oid::TID && matches!(&expr.kind, ExprKind::Var(var) if var.attnum == CTID)
@@ -50,4 +56,28 @@ pub(super) fn check_page_ranges(query: &Query) -> Result<()> {
         return Err(not_yet("a closed range of pages by ctid").with_hint(hint));
     }
     Ok(())
+}
+
+/// Adds `ORDER BY ctid` to a plain scan of one table that returns `ctid` or its text. PostgreSQL's scan has that order,
+/// and tools resume an interrupted copy after the last `ctid` that they have received.
+pub(super) fn add_order(query: &mut Query) {
+    let is_plain_scan = matches!(&query.relations[..], [table] if oids::id_of(table.oid).is_some())
+        && query.write.is_none()
+        && query.limit.is_none()
+        && !query.grouped
+        && query.sort.is_empty()
+        && query.distinct.is_empty()
+        && query.windows.is_empty()
+        && query.row_marks.is_empty();
+    if !is_plain_scan {
+        return;
+    }
+    let returned = query.targets.iter().find_map(|target| match &target.expr.kind {
+        ExprKind::CoerceViaIo(value, _) => is_ctid(value).then(|| Expr::clone(value)),
+        _ => is_ctid(&target.expr).then(|| target.expr.clone()),
+    });
+    if let Some(expr) = returned {
+        query.sort.push(SortGroup { target: query.targets.len(), ..TID_ORDER });
+        query.targets.push(Target { name: "ctid".into(), expr, origin: None, junk: true });
+    }
 }
