@@ -12,8 +12,8 @@ pub(crate) const PUBLICATION_TABLES: u32 = 6119;
 
 /// The `pg_proc.oid` of `pg_identify_object_as_address`, `pg_event_trigger_dropped_objects`, `pg_identify_object`,
 /// `pg_get_object_address`, `pg_event_trigger_ddl_commands`, `pg_show_replication_origin_status`,
-/// `pg_stat_get_subscription` and `pg_get_publication_tables`.
-pub(crate) const OIDS: [u32; 8] = [3382, 3566, 3839, 3954, 4568, 6014, 6118, PUBLICATION_TABLES];
+/// `pg_stat_get_subscription`, `pg_get_publication_tables`, `pg_control_system` and `pg_control_checkpoint`.
+pub(crate) const OIDS: [u32; 10] = [3382, 3566, 3839, 3954, 4568, 6014, 6118, PUBLICATION_TABLES, 3441, 3442];
 
 /// The functions about replication slots: `pg_proc.oid`, name, and the system view whose columns they show, if any.
 pub const SLOT_FUNCTIONS: [(u32, &str, Option<&str>); 8] = [

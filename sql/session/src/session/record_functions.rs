@@ -43,6 +43,11 @@ impl SessionHost<'_> {
                 let txn = self.guard.block_on(Box::pin(self.session.borrow_mut().origin_status_reader()))??;
                 Ok(self.guard.block_on(Box::pin(crate::subscription::views::origin_status(&txn)))??.into_rows())
             }
+            "pg_control_system" => Ok(self.session.borrow().control_system()),
+            "pg_control_checkpoint" => {
+                super::nested_reads::note_observation();
+                self.guard.block_on(Box::pin(self.session.borrow_mut().control_checkpoint()))?
+            }
             "pg_event_trigger_ddl_commands" => self.session.borrow().executed_commands(name),
             "pg_event_trigger_dropped_objects" => self.session.borrow().dropped_objects(name),
             _ if name.starts_with("pg_logical_slot_") => self.slot_changes(name, arguments),

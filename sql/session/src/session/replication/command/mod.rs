@@ -13,15 +13,12 @@ use futures::{FutureExt, future::BoxFuture};
 use table::write::Isolation;
 
 use self::grammar::{Command, NewSlot, SnapshotAction};
-use super::sender::WalSender;
+use super::{control_data::TIMELINE, sender::WalSender};
 use crate::{
     field::Field,
     session::{RowBatch, RowShape, Session},
     thread,
 };
-
-/// The timeline that IDENTIFY_SYSTEM reports. A failover does not fork the history, so there is only one.
-const TIMELINE: i32 = 1;
 
 /// The answer to a replication command.
 pub struct CommandResponse {
@@ -76,10 +73,8 @@ impl Session {
 
     async fn identify_system(&mut self) -> SqlResult<CommandOutput> {
         let position = Lsn::at(self.closed_timestamp().await?);
-        // Clients read the identifier as a `bigint`.
-        let cluster = self.gateway.client_access().map_or(0, |access| access.cluster.0) & i64::MAX.unsigned_abs();
         Ok(self.only_row(vec![
-            ("systemid", PgType::Text, Datum::text(cluster.to_string())),
+            ("systemid", PgType::Text, Datum::text(self.system_identifier().to_string())),
             ("timeline", PgType::Int4, Datum::Int4(TIMELINE)),
             ("xlogpos", PgType::Text, Datum::text(position.to_string())),
             ("dbname", PgType::Text, Datum::text(self.backend.database.name.clone())),
