@@ -101,3 +101,7 @@ SELECT pg_replication_origin_create('subscriptions_origin') > 0;
 SELECT pg_replication_origin_progress('subscriptions_origin', true);
 ROLLBACK;
 SELECT pg_replication_origin_drop('subscriptions_origin');
+-- The view also needs the privilege for its function.
+SET ROLE pg_read_all_data;
+SELECT * FROM pg_replication_origin_status;
+RESET ROLE;

@@ -113,6 +113,9 @@ impl Backend for SessionHost<'_> {
                 let databases = catalogs(snapshot.databases().collect());
                 return self.guard.block_on(Box::pin(crate::system_rows::pg_shdepend(&databases, txn)))?;
             }
+            if name == "pg_replication_origin_status" {
+                session.check_origin_status_privilege()?;
+            }
             if views::NAMES.contains(&name.as_str()) {
                 let databases = catalogs(crate::subscription::databases(&session.catalog.current()));
                 return self.guard.block_on(Box::pin(views::rows(name, &databases, txn)))?.map(Arc::new);

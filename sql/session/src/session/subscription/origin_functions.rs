@@ -65,9 +65,14 @@ impl Session {
         catalog.securable(function).map_or(Ok(()), |found| catalog.check(&found, acl::EXECUTE))
     }
 
+    /// Fails with 42501 unless the user may call `pg_show_replication_origin_status`, which its view needs too.
+    pub(in crate::session) fn check_origin_status_privilege(&self) -> SqlResult<()> {
+        self.check_execute(SHOW_STATUS)
+    }
+
     /// Returns the transaction in which `pg_show_replication_origin_status` reads. Fails with 42501.
     pub(in crate::session) async fn origin_status_reader(&mut self) -> SqlResult<Txn> {
-        self.check_execute(SHOW_STATUS)?;
+        self.check_origin_status_privilege()?;
         self.txn().await
     }
 
