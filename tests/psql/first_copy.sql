@@ -27,5 +27,11 @@ BEGIN
     END LOOP;
     RAISE NOTICE 'copied % rows', copied;
 END $$;
+-- Only a table has a replica identity.
+CREATE TYPE pair AS (a int, b int);
+SELECT pg_get_replica_identity_index('named'), pg_get_replica_identity_index('pg_tables');
+SELECT pg_get_replica_identity_index('named_pkey');
+SELECT pg_get_replica_identity_index(oid) FROM pg_class WHERE relname = 'pair';
+SELECT pg_get_replica_identity_index(7);
 SET client_min_messages = warning;
 DROP SCHEMA first_copy CASCADE;

@@ -148,10 +148,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
         let shown = names.table_of(&a[0]).map(|table| super::pg_partitioned_table::key_definition(&names.0, table));
         Ok(shown.transpose()?.flatten().map_or(Datum::Null, Datum::text))
     }),
-    ("pg_get_replica_identity_index", |names, a| {
-        let index = names.table_of(&a[0]).and_then(|table| table.replica_identity_index());
-        Ok(index.map_or(Datum::Null, |(oid, _)| Datum::Oid(oid)))
-    }),
+    ("pg_get_replica_identity_index", |names, a| names.replica_identity_index(&a[0])),
     ("pg_get_ruledef", FunctionCatalog::rule),
     ("pg_get_serial_sequence", |names, a| names.serial_sequence(&a[0], &a[1])),
     ("pg_get_statisticsobjdef", |names, a| names.inquire(pg::STATISTICS_DEFINITION, &a[0], a)),
@@ -381,6 +378,26 @@ impl FunctionCatalog {
         let Some(classes) = super::table(&self.0, PG_CATALOG, "pg_class")? else { return Ok(None) };
         let row = number(oid).and_then(|oid| classes.find(known, &Value::Oid(oid))?.pop());
         Ok(row.zip(classes.place(wanted)).and_then(|(row, column)| classes.rows()[row][column].as_oid()))
+    }
+
+    /// Implements `pg_get_replica_identity_index`. As in PostgreSQL, it fails with 42809 for an index or a composite
+    /// type, and with XX000 for an unknown oid.
+    fn replica_identity_index(&self, relation: &Datum) -> SqlResult<Datum> {
+        if let Some(table) = self.table_of(relation) {
+            return Ok(table.replica_identity_index().map_or(Datum::Null, |(oid, _)| Datum::Oid(oid)));
+        }
+        let Some(classes) = super::table(&self.0, PG_CATALOG, "pg_class")? else { return Ok(Datum::Null) };
+        let oid = number(relation).unwrap_or(0);
+        let row = classes.find("oid", &Value::Oid(oid)).and_then(|mut rows| rows.pop());
+        let row = row.ok_or_else(|| SqlError::internal(format!("could not open relation with OID {oid}")))?;
+        let values = &classes.rows()[row];
+        let kind = match classes.place("relkind").map(|at| &values[at]) {
+            Some(Value::Char(b'i' | b'I')) => "an index",
+            Some(Value::Char(b'c')) => "a composite type",
+            _ => return Ok(Datum::Null),
+        };
+        let name = classes.place("relname").and_then(|at| values[at].as_str()).unwrap_or_default();
+        Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is {kind}")))
     }
 
     /// Returns the index of any kind whose oid is in `datum`.
