@@ -356,6 +356,8 @@ impl Statement {
             crate::compat::view_defaults::check(&query, runtime)?;
         }
         crate::compat::outer_references::check_lateral_target(&query)?;
+        super::ctid_scans::check_page_ranges(&query)?;
+        super::ctid_scans::add_order(&mut query);
         let mut refusal = None;
         if let Some(authority) = runtime.authority() {
             names.apply_casts(&mut query);
@@ -392,6 +394,7 @@ impl Statement {
         let statement = Statement { query, names, refusal, collations, arbiter_condition: None };
         statement.check()?;
         statement.check_xmax_uses()?;
+        statement.check_snapshot_uses()?;
         Ok(statement)
     }
 
