@@ -22,7 +22,7 @@ use super::{
     Storage,
     format::{self, FileEntry, Manifest, time_text},
     net_changes::{ChangeSorter, NetChanges},
-    timeline::{self, Shortfall, Span},
+    timeline::{self, CoverageError, Span},
 };
 
 /// The number of data files that are read concurrently.
@@ -85,8 +85,8 @@ impl RestorePlan {
             return Err(refusal(format!("backup {} is younger", manifest.id)));
         }
         let chosen = timeline::cover(&segments, Span { since, until: ts }).map_err(|shortfall| match shortfall {
-            Shortfall::End(end) => refusal(format!("no change log follows {}", time_text(end))),
-            Shortfall::Gap(gap) => refusal(format!(
+            CoverageError::End(end) => refusal(format!("no change log follows {}", time_text(end))),
+            CoverageError::Gap(gap) => refusal(format!(
                 "the change log has a gap from {} to {}; {} is missing",
                 time_text(gap.since),
                 time_text(gap.until),

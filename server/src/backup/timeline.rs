@@ -15,7 +15,7 @@ pub struct Span {
 
 /// The reason why the log does not reach a time.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Shortfall {
+pub(super) enum CoverageError {
     /// No segment has the changes of this span, but later ones exist.
     Gap(Span),
     /// The log ends at this timestamp.
@@ -41,14 +41,14 @@ pub(super) fn reach(continuous: &[Span], backup: Timestamp) -> Option<Timestamp>
 }
 
 /// Chooses the fewest of the ascending `segments` that cover `wanted`.
-pub(super) fn cover(segments: &[Span], wanted: Span) -> Result<Vec<Span>, Shortfall> {
+pub(super) fn cover(segments: &[Span], wanted: Span) -> Result<Vec<Span>, CoverageError> {
     let (mut chosen, mut reached, mut rest) = (Vec::new(), wanted.since, segments.iter().copied().peekable());
     while reached < wanted.until {
         let begun = std::iter::from_fn(|| rest.next_if(|segment| segment.since <= reached));
         let Some(longest) = begun.filter(|segment| segment.until > reached).max_by_key(|segment| segment.until) else {
             return Err(match rest.peek() {
-                Some(next) => Shortfall::Gap(Span { since: reached, until: next.since }),
-                None => Shortfall::End(reached),
+                Some(next) => CoverageError::Gap(Span { since: reached, until: next.since }),
+                None => CoverageError::End(reached),
             });
         };
         reached = longest.until;
@@ -76,8 +76,8 @@ mod tests {
     fn a_gap_is_named_by_its_borders() {
         let log = [span(1, 4), span(4, 6), span(4, 7), span(9, 12)];
         assert_eq!(cover(&log, span(2, 7)), Ok(vec![span(1, 4), span(4, 7)]));
-        assert_eq!(cover(&log, span(2, 8)), Err(Shortfall::Gap(span(7, 9))));
-        assert_eq!(cover(&log, span(10, 13)), Err(Shortfall::End(Timestamp(12))));
+        assert_eq!(cover(&log, span(2, 8)), Err(CoverageError::Gap(span(7, 9))));
+        assert_eq!(cover(&log, span(10, 13)), Err(CoverageError::End(Timestamp(12))));
     }
 
     #[test]

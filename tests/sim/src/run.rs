@@ -134,7 +134,7 @@ pub enum Kind {
     /// The SQL register workload ([`Kind::SqlRegister`]) on nodes that are short of CPU.
     #[cfg(feature = "sql")]
     Starved,
-    /// Mirrors of tables that replay the change feed, beside all kinds of commits and bulk loads.
+    /// Consumers that replay the change feed, beside all kinds of commits and bulk loads.
     Feed,
     /// The change feed's workload ([`Kind::Feed`]) on the cluster of [`Kind::Rebalance`], whose regions PD changes.
     FeedRebalance,
@@ -334,7 +334,7 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
     }
 }
 
-/// Runs the change feed's workload on a cluster whose GC lets a mirror lag for some seconds.
+/// Runs the change feed's workload on a cluster whose GC lets a consumer lag for some seconds.
 fn follow_feed(kind: Kind, world: &World, settings: &Settings) -> Report {
     let rules = stale_reads::rules();
     let rules = if kind == Kind::FeedRebalance { node::Rules { gc: rules.gc, ..hasty() } } else { rules };

@@ -20,7 +20,7 @@ use super::{
     schema,
     servers::{POLL_PAUSE, Source, Target, texts},
     state::{Phase, State},
-    subscription::{Positions, Status, Subscription},
+    subscription::{Status, Subscription, WalPositions},
     tables::{self, Table},
 };
 
@@ -64,7 +64,7 @@ struct LagMeter {
 impl LagMeter {
     /// Takes note of `positions`, which were read after the time `now`. Returns the age of the oldest change that the
     /// target may lack.
-    fn observe(&mut self, now: Instant, positions: &Positions) -> Duration {
+    fn observe(&mut self, now: Instant, positions: &WalPositions) -> Duration {
         if self.samples.len() < MAX_SAMPLES {
             self.samples.push_back((now, positions.flushed));
         }
@@ -208,7 +208,7 @@ impl<'a> Follower<'a> {
         Ok(status.tables_copying == 0 && is_recent)
     }
 
-    async fn progress(&self, status: &Status, positions: &Positions, lag: Duration) -> anyhow::Result<String> {
+    async fn progress(&self, status: &Status, positions: &WalPositions, lag: Duration) -> anyhow::Result<String> {
         let behind = HumanBytes(positions.flushed.saturating_sub(positions.confirmed));
         Ok(match (status.state.as_str(), &status.error) {
             ("retrying" | "failed", Some(error)) => format!("waiting: {error}"),
@@ -260,7 +260,7 @@ mod tests {
     fn the_lag_is_the_age_of_the_oldest_unconfirmed_position() {
         let (at, mut meter) = (|seconds| Instant::default() + Duration::from_secs(seconds), LagMeter::default());
         let mut observe = |now, flushed, confirmed| {
-            let lag = meter.observe(at(now), &Positions { flushed, confirmed });
+            let lag = meter.observe(at(now), &WalPositions { flushed, confirmed });
             (lag.as_secs(), meter.applied_until)
         };
         assert_eq!([observe(1, 100, 0), observe(3, 200, 50)], [(0, None), (2, None)]);

@@ -7,7 +7,7 @@ use indicatif::HumanBytes;
 
 use super::{
     dump::Dump,
-    schema::{self, Answers, Passwords, Postponed},
+    schema::{self, Diagnostics, PasswordTransfer, PostDataObjects},
     servers::{Cluster, Locale, Source, digest, texts},
     state::{NAME_PREFIX, State},
     tables::{self, IS_USER_RELATION, Table},
@@ -57,32 +57,32 @@ pub(super) struct Report {
     extent: String,
     /// What the user must mend before the migration can begin.
     problems: Vec<String>,
-    answers: Answers,
+    diagnostics: Diagnostics,
     /// What the user should know.
     remarks: Vec<String>,
 }
 
 /// Tries the schema in a scratch database.
-async fn try_schema(source: &Source, cluster: &Cluster, dump: &Dump, locale: &Locale) -> anyhow::Result<Answers> {
+async fn try_schema(source: &Source, cluster: &Cluster, dump: &Dump, locale: &Locale) -> anyhow::Result<Diagnostics> {
     let name = format!("{NAME_PREFIX}trial_{}", digest(&cluster.database));
     let drop_scratch = format!("DROP DATABASE IF EXISTS {name} WITH (FORCE)");
     cluster.client.batch_execute(&drop_scratch).await?;
     let trial = async {
         let scratch = cluster.create(&name, locale).await?;
         scratch.client.batch_execute("BEGIN").await?;
-        let mut answers = schema::attempt(&scratch, &schema::statements(source, &scratch, dump).await?).await?;
+        let mut diagnostics = schema::attempt(&scratch, &schema::statements(source, &scratch, dump).await?).await?;
         // After a refusal, rehearsing the cut-over would only repeat it.
-        if answers.refusals.is_empty() {
-            let Postponed { removals, additions } = schema::postponed(source).await?;
-            answers.refusals = schema::attempt(&scratch, &[removals, additions].concat()).await?.refusals;
+        if diagnostics.refusals.is_empty() {
+            let PostDataObjects { removals, additions } = schema::postponed(source).await?;
+            diagnostics.refusals = schema::attempt(&scratch, &[removals, additions].concat()).await?.refusals;
         }
         scratch.client.batch_execute("ROLLBACK").await?;
-        anyhow::Ok(answers)
+        anyhow::Ok(diagnostics)
     };
-    let (answers, removal) = (trial.await, cluster.client.batch_execute(&drop_scratch).await);
-    let answers = answers?;
+    let (diagnostics, removal) = (trial.await, cluster.client.batch_execute(&drop_scratch).await);
+    let diagnostics = diagnostics?;
     removal?;
-    Ok(answers)
+    Ok(diagnostics)
 }
 
 async fn source_problems(source: &Source, all: &[Table]) -> anyhow::Result<Vec<String>> {
@@ -105,10 +105,12 @@ async fn remarks(source: &Source, cluster: &Cluster, all: &[Table]) -> anyhow::R
     }));
     let query = REMARKS.replace("{USER}", IS_USER_RELATION).replace("{PREFIX}", NAME_PREFIX);
     remarks.extend(texts(&source.client, &query).await?);
-    let passwords = match Passwords::between(source, &cluster.client).await? {
-        Passwords::Copied => None,
-        Passwords::Unreadable => Some("only a superuser of the source can read them"),
-        Passwords::Unused => Some("the cluster has none yet. To have them copied, give its role postgres one first"),
+    let passwords = match PasswordTransfer::between(source, &cluster.client).await? {
+        PasswordTransfer::Copied => None,
+        PasswordTransfer::Unreadable => Some("only a superuser of the source can read them"),
+        PasswordTransfer::Unused => {
+            Some("the cluster has none yet. To have them copied, give its role postgres one first")
+        }
     };
     remarks.extend(passwords.map(|reason| format!("Roles are created without passwords, because {reason}.")));
     Ok(remarks)
@@ -132,13 +134,13 @@ pub(super) async fn make(source: &Source, cluster: &Cluster, dump: &Dump) -> any
     }
     let (version, size) = (source.major_version, HumanBytes(all.iter().map(|table| table.bytes).sum()));
     let extent = format!("\"{}\" on PostgreSQL {version} has {} tables with {size}.", source.database, all.len());
-    Ok(Report { extent, problems, answers: try_schema(source, cluster, dump, &locale).await?, remarks })
+    Ok(Report { extent, problems, diagnostics: try_schema(source, cluster, dump, &locale).await?, remarks })
 }
 
 impl Report {
     /// Prints the report. Fails if the migration cannot begin; with `may_skip`, refused statements do not stop it.
     pub fn conclude(self, may_skip: bool) -> anyhow::Result<()> {
-        let Report { extent, problems, answers: Answers { refusals, notices }, remarks } = self;
+        let Report { extent, problems, diagnostics: Diagnostics { refusals, notices }, remarks } = self;
         println!("The database {extent}");
         for (heading, entries) in [
             ("These must be mended first", &problems),

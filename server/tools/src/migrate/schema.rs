@@ -1,7 +1,7 @@
 //! Creates the source's roles and schema in the target.
 //!
 //! Indexes and foreign keys are created before the rows: a bulk load fills the indexes, and a subscription checks no
-//! foreign keys. What would act on the copied rows is [postponed](Postponed) until the cut-over.
+//! foreign keys. What would act on the copied rows is [postponed](PostDataObjects) until the cut-over.
 
 use std::collections::BTreeSet;
 
@@ -65,7 +65,7 @@ const PROPERTIES: &str = "
             FROM d, aclexplode(datacl) WHERE grantee <> datdba
     ) AS steps (step, statement) ORDER BY step";
 
-/// Selects the [`Postponed`] objects: the statement that removes one, or NULL, and the statements that bring it back.
+/// Selects the [`PostDataObjects`]: the statement that removes one, or NULL, and the statements that bring it back.
 /// The rows are in the order of the latter: a partition's trigger gets its mode after its parent's, and event triggers
 /// come last. `{USER}` stands for the condition on the schema `n`.
 const POSTPONED: &str = "
@@ -109,7 +109,7 @@ const DROPS: &str = "
 
 /// Whether the passwords of the source's roles are copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Passwords {
+pub(super) enum PasswordTransfer {
     Copied,
     /// Only a superuser can read them.
     Unreadable,
@@ -117,16 +117,16 @@ pub(super) enum Passwords {
     Unused,
 }
 
-impl Passwords {
-    pub async fn between(source: &Source, cluster: &Client) -> anyhow::Result<Passwords> {
+impl PasswordTransfer {
+    pub async fn between(source: &Source, cluster: &Client) -> anyhow::Result<PasswordTransfer> {
         let readable = "SELECT '' WHERE has_table_privilege('pg_authid', 'SELECT')";
         let stored = "SELECT '' FROM pg_authid WHERE rolpassword IS NOT NULL";
         Ok(if texts(&source.client, readable).await?.is_empty() {
-            Passwords::Unreadable
+            PasswordTransfer::Unreadable
         } else if texts(cluster, stored).await?.is_empty() && !texts(&source.client, stored).await?.is_empty() {
-            Passwords::Unused
+            PasswordTransfer::Unused
         } else {
-            Passwords::Copied
+            PasswordTransfer::Copied
         })
     }
 }
@@ -142,7 +142,7 @@ async fn roles(source: &Source, target: &Target) -> anyhow::Result<(Vec<Statemen
             created.insert(name);
         }
     }
-    if Passwords::between(source, &target.client).await? == Passwords::Copied {
+    if PasswordTransfer::between(source, &target.client).await? == PasswordTransfer::Copied {
         let query = "SELECT rolname::text, rolpassword FROM pg_authid WHERE rolpassword IS NOT NULL";
         for row in source.client.query(query, &[]).await? {
             let name: &str = row.try_get(0)?;
@@ -192,16 +192,16 @@ pub(super) async fn statements(source: &Source, target: &Target, dump: &Dump) ->
 /// What the target lacks until the cut-over: triggers, event triggers, and CHECK constraints that are NOT VALID. A
 /// trigger would repeat what it has done at the source, or rule out a bulk load. Such a constraint may refuse old rows.
 #[derive(Default)]
-pub(super) struct Postponed {
+pub(super) struct PostDataObjects {
     /// The statements that remove them. They can be repeated.
     pub removals: Vec<Statement>,
     /// The statements that bring them back.
     pub additions: Vec<Statement>,
 }
 
-/// Reads the source's [`Postponed`] objects.
-pub(super) async fn postponed(source: &Source) -> anyhow::Result<Postponed> {
-    let mut postponed = Postponed::default();
+/// Reads the source's [`PostDataObjects`].
+pub(super) async fn postponed(source: &Source) -> anyhow::Result<PostDataObjects> {
+    let mut postponed = PostDataObjects::default();
     for row in source.client.query(&POSTPONED.replace("{USER}", IS_USER_RELATION), &[]).await? {
         postponed.removals.extend(row.try_get::<_, Option<String>>(0)?.map(Statement::new));
         postponed.additions.extend(row.try_get::<_, Vec<String>>(1)?.into_iter().map(Statement::new));
@@ -210,23 +210,23 @@ pub(super) async fn postponed(source: &Source) -> anyhow::Result<Postponed> {
     Ok(postponed)
 }
 
-/// What the target has said to some statements. Each entry begins with the statement's summary.
+/// The errors and notices of some statements. Each entry begins with the statement's summary.
 #[derive(Default)]
-pub(super) struct Answers {
+pub(super) struct Diagnostics {
     pub refusals: Vec<String>,
     pub notices: Vec<String>,
 }
 
 /// Runs `statements` in the open transaction. A statement that fails is undone, and the others go on.
-pub(super) async fn attempt(target: &Target, statements: &[Statement]) -> anyhow::Result<Answers> {
+pub(super) async fn attempt(target: &Target, statements: &[Statement]) -> anyhow::Result<Diagnostics> {
     /// A dump hides notices, which name the indexes and parameters that have no effect.
     const NEXT: &str = "RELEASE statement; SET client_min_messages = notice; SAVEPOINT statement";
-    let mut answers = Answers::default();
+    let mut diagnostics = Diagnostics::default();
     target.client.batch_execute("SAVEPOINT statement").await?;
     for Statement { sql, summary } in statements {
         target.take_notices();
         let Err(error) = target.client.batch_execute(sql).await else {
-            answers.notices.extend(target.take_notices().iter().map(|notice| format!("{summary}\n    {notice}")));
+            diagnostics.notices.extend(target.take_notices().iter().map(|notice| format!("{summary}\n    {notice}")));
             target.client.batch_execute(NEXT).await?;
             continue;
         };
@@ -236,12 +236,12 @@ pub(super) async fn attempt(target: &Target, statements: &[Statement]) -> anyhow
         });
         let error = anyhow::Error::new(error);
         match refusal {
-            Some(refusal) if !is_transient(&error) => answers.refusals.push(refusal),
+            Some(refusal) if !is_transient(&error) => diagnostics.refusals.push(refusal),
             _ => return Err(error.context(summary.clone())),
         }
         target.client.batch_execute("ROLLBACK TO statement").await?;
     }
-    Ok(answers)
+    Ok(diagnostics)
 }
 
 /// Runs `statements` and stores `state`, in one transaction. Fails if a statement is refused, unless `may_skip` is set.

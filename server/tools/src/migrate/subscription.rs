@@ -23,7 +23,7 @@ const RELEASE_PATIENCE: Duration = Duration::from_secs(5);
 const SLOT_PATIENCE: Duration = Duration::from_secs(60);
 
 /// The positions of the source's WAL and of the migration's slot, in bytes.
-pub(super) struct Positions {
+pub(super) struct WalPositions {
     pub flushed: u64,
     /// The target has committed all changes before this position.
     pub confirmed: u64,
@@ -192,14 +192,14 @@ impl<'a> Subscription<'a> {
     }
 
     /// Fails if the slot is gone, or if the source has deleted WAL that it needs.
-    pub async fn positions(&self) -> anyhow::Result<Positions> {
+    pub async fn positions(&self) -> anyhow::Result<WalPositions> {
         let query = "SELECT (pg_current_wal_flush_lsn() - '0/0')::int8, (confirmed_flush_lsn - '0/0')::int8
                      FROM pg_replication_slots WHERE slot_name::text = $1 AND wal_status <> 'lost'";
         let Some(row) = self.source.client.query_opt(query, &[&self.name]).await? else {
             bail!("the source has lost the slot {}, or its WAL: start again with --restart", self.name);
         };
         let (flushed, confirmed): (i64, i64) = (row.try_get(0)?, row.try_get(1)?);
-        Ok(Positions { flushed: flushed.unsigned_abs(), confirmed: confirmed.unsigned_abs() })
+        Ok(WalPositions { flushed: flushed.unsigned_abs(), confirmed: confirmed.unsigned_abs() })
     }
 
     pub async fn status(&self) -> anyhow::Result<Status> {

@@ -17,7 +17,7 @@ use proto::KeyRange;
 
 use super::{LocalSession, Session, command::SchemaStatement};
 use crate::{
-    ddl::database_copy::{self, Original, OriginalKind, RecordSource, Records},
+    ddl::database_copy::{self, RecordSource, Records, SourceDatabase, SourceKind},
     gateway::Gateway,
 };
 
@@ -34,7 +34,7 @@ impl Session {
     pub(super) async fn copy_database(
         &mut self,
         name: &str,
-        original: Original<'_>,
+        original: SourceDatabase<'_>,
         records: &mut dyn RecordSource,
     ) -> SqlResult<Vec<String>> {
         let (gateway, backend, guard) = (Arc::clone(&self.gateway), Arc::clone(&self.backend), self.guard());
@@ -76,7 +76,7 @@ impl Session {
             connection_limit: None,
         };
         self.change_schema(SchemaStatement::Database(&create), true).boxed().await?;
-        let original = Original { all: &all, database: &database, kind: OriginalKind::Backup };
+        let original = SourceDatabase { all: &all, database: &database, kind: SourceKind::Backup };
         self.copy_database(&name, original, &mut *backup).boxed().await
     }
 }

@@ -1,8 +1,8 @@
 //! The change feed's workload: replaying the feed must give the tables as they are at each resolved timestamp.
 //!
 //! Sessions commit in every way that `kv` has, and bulk-load ranges that a row of a directory then makes visible. Other
-//! sessions advance *mirrors* of the tables by one step of the feed, check each change's old value, and compare the
-//! result with a snapshot. Like replication slots, the mirrors outlive crashes and move between nodes. One of them is
+//! sessions advance each consumer's rows by one step of the feed, check each change's old value, and compare the
+//! result with a snapshot. Like replication slots, the consumers outlive crashes and move between nodes. One of them is
 //! rarely advanced, so that it needs catch-up scans. One table is mostly left alone, so that its region hibernates.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -42,8 +42,8 @@ const QUIET_SECONDS: u64 = 8;
 const KEYS: u64 = 24;
 /// The number of rows in one bulk load.
 const LOAD_ROWS: u64 = 3;
-/// The number of mirrors. The first is the one that lags.
-const MIRRORS: usize = 3;
+/// The number of consumers. The first is the one that lags.
+const CONSUMERS: usize = 3;
 /// The maximum pause between two operations of a session.
 const PAUSE_MAX: Duration = Duration::from_millis(120);
 /// The maximum time for which a large transaction stays open after it has spilled.
@@ -114,13 +114,13 @@ async fn read_feed(client: &kv::Client, options: FeedOptions) -> Result<Vec<Chan
 
 /// The visible rows at a resolved timestamp, as the feed has given them.
 #[derive(Clone, Default)]
-struct Mirror {
-    /// Zero if the mirror has to start from a snapshot.
+struct FeedConsumer {
+    /// Zero if the consumer has to start from a snapshot.
     resolved: Timestamp,
     rows: Rows,
 }
 
-impl Mirror {
+impl FeedConsumer {
     /// Replays the feed up to `until`, and fails the run if a change does not fit.
     async fn advance(&mut self, client: &kv::Client, until: Timestamp, world: &World) -> Result<(), Error> {
         let mut ranges = [BUSY[0], BUSY[1], DIRECTORY, QUIET].map(range).to_vec();
@@ -151,7 +151,7 @@ impl Mirror {
         Ok(())
     }
 
-    /// Fails the run unless the mirror equals a snapshot at its resolved timestamp.
+    /// Fails the run unless the consumer equals a snapshot at its resolved timestamp.
     async fn compare(&self, client: &kv::Client, with_quiet: bool, world: &World) -> Result<(), Error> {
         let (stored, quiet) = (snapshot(client, self.resolved, with_quiet).await?, range(QUIET));
         let mut keys = stored.keys().chain(self.rows.keys().filter(|key| with_quiet || !quiet.contains(key)));
@@ -169,7 +169,7 @@ struct WorkloadState {
     loads: u64,
     /// The bulk loads that are known to be visible.
     visible: Vec<u64>,
-    mirrors: [Mirror; MIRRORS],
+    consumers: [FeedConsumer; CONSUMERS],
 }
 
 /// The workload that tests the change feed.
@@ -252,29 +252,32 @@ impl FeedWorkload {
         Ok("files ingested")
     }
 
-    /// Advances the mirror number `at` to the present, and compares it with a snapshot.
+    /// Advances the consumer number `at` to the present, and compares it with a snapshot.
     async fn follow(&self, client: &kv::Client, at: usize, world: &World) -> Result<&'static str, Error> {
-        let (mut mirror, stopped) = {
+        let (mut consumer, stopped) = {
             let state = self.0.lock();
-            (state.mirrors[at].clone(), state.stopped)
+            (state.consumers[at].clone(), state.stopped)
         };
         let until = client.timestamp().await?;
-        let advanced =
-            if mirror.resolved == Timestamp::ZERO { None } else { Some(mirror.advance(client, until, world).await) };
+        let advanced = if consumer.resolved == Timestamp::ZERO {
+            None
+        } else {
+            Some(consumer.advance(client, until, world).await)
+        };
         let done = match advanced {
             None | Some(Err(Error::SnapshotTooOld { .. })) => {
-                mirror = Mirror { resolved: until, rows: snapshot(client, until, true).await? };
-                "mirrors started from a snapshot"
+                consumer = FeedConsumer { resolved: until, rows: snapshot(client, until, true).await? };
+                "consumers started from a snapshot"
             }
             Some(advanced) => {
                 advanced?;
-                mirror.compare(client, stopped || !is_quiet_time(world), world).await?;
-                if at == 0 { "backlogs replayed" } else { "mirrors compared" }
+                consumer.compare(client, stopped || !is_quiet_time(world), world).await?;
+                if at == 0 { "backlogs replayed" } else { "consumers compared" }
             }
         };
         let mut state = self.0.lock();
-        if state.mirrors[at].resolved < until {
-            state.mirrors[at] = mirror;
+        if state.consumers[at].resolved < until {
+            state.consumers[at] = consumer;
         }
         Ok(done)
     }
@@ -288,10 +291,10 @@ impl Workload<kv::Client> for FeedWorkload {
     fn session(self: Arc<Self>, client: kv::Client, mut seat: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.0.lock().stopped {
-                let (action, mirror) = (seat.rng.random_range(0..100), seat.rng.random_range(1..MIRRORS));
+                let (action, consumer) = (seat.rng.random_range(0..100), seat.rng.random_range(1..CONSUMERS));
                 let done = match action {
                     0 => self.follow(&client, 0, &seat.world).await,
-                    1..25 => self.follow(&client, mirror, &seat.world).await,
+                    1..25 => self.follow(&client, consumer, &seat.world).await,
                     25..27 => self.load(&client).await,
                     27..32 => self.write_large(&client, &mut seat).await,
                     _ => self.write(&client, &mut seat).await,
@@ -325,9 +328,9 @@ impl Workload<kv::Client> for FeedWorkload {
         world: World,
     ) -> BoxFuture<'static, Result<Result<(), String>, String>> {
         Box::pin(async move {
-            // A mirror that has to start again from a snapshot is compared in the second pass.
-            for at in 0..2 * MIRRORS {
-                self.follow(&client, at % MIRRORS, &world).await.map_err(|error| error.to_string())?;
+            // A consumer that has to start again from a snapshot is compared in the second pass.
+            for at in 0..2 * CONSUMERS {
+                self.follow(&client, at % CONSUMERS, &world).await.map_err(|error| error.to_string())?;
             }
             Ok(Ok(()))
         })

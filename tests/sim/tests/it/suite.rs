@@ -178,7 +178,7 @@ fn replaying_the_change_feed_gives_the_tables() {
         "spilled transactions rolled back",
         "loaded ranges followed",
         "changes replayed",
-        "mirrors compared",
+        "consumers compared",
         "backlogs replayed",
         "feed pages of hibernating regions",
         "feed pages by ordinary routing",
@@ -190,7 +190,7 @@ fn replaying_the_change_feed_gives_the_tables() {
 
 #[test]
 fn the_change_feed_follows_regions_that_pd_changes() {
-    let wanted = ["crashes", "mirrors compared", "splits by PD", "memberships changed by PD", "leaders moved by PD"];
+    let wanted = ["crashes", "consumers compared", "splits by PD", "memberships changed by PD", "leaders moved by PD"];
     suite_of(Kind::FeedRebalance, seeds() * 2 / 5, &wanted);
 }
 

@@ -54,7 +54,7 @@ use crate::{backend::Backend, gateway::Gateway};
 
 /// Where the original of a copy is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OriginalKind {
+pub enum SourceKind {
     /// It is a database of this cluster, which no session may be using.
     Template,
     /// It is in a backup, possibly of another cluster.
@@ -63,13 +63,13 @@ pub enum OriginalKind {
 
 /// The database to copy.
 #[derive(Clone, Copy)]
-pub struct Original<'a> {
+pub struct SourceDatabase<'a> {
     /// The catalog of all databases of its cluster.
     pub all: &'a CatalogSnapshot,
     /// The database, as that catalog has it.
     pub database: &'a Database,
     /// Whether it is a template or in a backup.
-    pub kind: OriginalKind,
+    pub kind: SourceKind,
 }
 
 /// A record of the system tables that belongs to the database. Each variant names the owner of the record's copy.
@@ -94,7 +94,7 @@ struct DatabaseCopy<'a> {
     /// The transaction that commits the new database.
     txn: &'a Txn,
     pending: &'a mut PendingDdl,
-    original: Original<'a>,
+    original: SourceDatabase<'a>,
     new: &'a Database,
     /// The original's catalog.
     old: CatalogSnapshot,
@@ -111,7 +111,7 @@ struct DatabaseCopy<'a> {
 pub async fn copy(
     (gateway, backend, txn): (&Gateway, &Backend, &Txn),
     pending: &mut PendingDdl,
-    (original, records): (Original<'_>, &mut dyn RecordSource),
+    (original, records): (SourceDatabase<'_>, &mut dyn RecordSource),
     new: &Database,
 ) -> SqlResult<Vec<String>> {
     let (mut old, mut copy) = (original.all.of_database(original.database.id), pending.catalog.of_database(new.id));
@@ -124,7 +124,7 @@ pub async fn copy(
     let roles = RoleMapping::new(original.all.roles(), pending.catalog.roles());
     let mut job = DatabaseCopy { gateway, backend, txn, pending, original, new, old, copy, ids, roles };
     job.copy_protections().await?;
-    if original.kind == OriginalKind::Backup {
+    if original.kind == SourceKind::Backup {
         job.copy_properties();
     }
     job.copy_definitions();
@@ -150,12 +150,12 @@ impl DatabaseCopy<'_> {
 
     /// Copies owners, privileges and policies.
     async fn copy_protections(&mut self) -> SqlResult<()> {
-        let Original { all, database, kind } = self.original;
+        let SourceDatabase { all, database, kind } = self.original;
         let (own, of_database) = (Securable::database(self.new), all.protection(&Securable::database(database)));
         // A template passes on only its default privileges, which are stored with the database's own ACL.
         let of_database = match kind {
-            OriginalKind::Backup => Protection::clone(&of_database),
-            OriginalKind::Template => Protection {
+            SourceKind::Backup => Protection::clone(&of_database),
+            SourceKind::Template => Protection {
                 defaults: of_database.defaults.clone(),
                 ..Protection::clone(&self.pending.catalog.protection(&own))
             },
@@ -177,7 +177,7 @@ impl DatabaseCopy<'_> {
 
     /// Copies the database's locale, comment, connection limit and settings.
     fn copy_properties(&mut self) {
-        let (Original { all, database, .. }, new) = (self.original, self.new.id);
+        let (SourceDatabase { all, database, .. }, new) = (self.original, self.new.id);
         if let (Some(old), Some(created)) = (all.object(database.id), self.pending.catalog.object(new).cloned()) {
             let statements = old.statements.clone();
             self.pending.put_object(Arc::new(ObjectDescriptor { statements, ..ObjectDescriptor::clone(&created) }));
@@ -319,10 +319,10 @@ impl DatabaseCopy<'_> {
             sources.push(source);
         }
         match (self.original.kind, old.row_id()) {
-            (OriginalKind::Template, _) => _ = self.pending.changes.expected.insert(old.id, old.version),
+            (SourceKind::Template, _) => _ = self.pending.changes.expected.insert(old.id, old.version),
             // This cluster may yet hand out the hidden row ids that another cluster has used.
-            (OriginalKind::Backup, Some(at)) => sources[at] = Source::RowId,
-            (OriginalKind::Backup, None) => {}
+            (SourceKind::Backup, Some(at)) => sources[at] = Source::RowId,
+            (SourceKind::Backup, None) => {}
         }
         let schema = database::stored(self.new.id, &new.schema);
         self.pending.unpublished.push(new.storage_id);

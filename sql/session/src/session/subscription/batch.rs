@@ -121,7 +121,7 @@ struct TableWrites {
 }
 
 /// A row that is to be locked and read, with its table's id.
-type Wanted = (u32, Bytes, RowLockMode);
+type RowLockRequest = (u32, Bytes, RowLockMode);
 
 pub(super) struct Batch<'a> {
     session: &'a mut Session,
@@ -307,7 +307,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Adds the row that a write needs to `wanted`, or notes that its key must be looked for.
-    fn plan_read(&mut self, destination: &Arc<Destination>, write: &Write, wanted: &mut Vec<Wanted>) {
+    fn plan_read(&mut self, destination: &Arc<Destination>, write: &Write, wanted: &mut Vec<RowLockRequest>) {
         let table = destination.table();
         match write {
             Write::Insert(row) if table.primary_key.is_some() && table.key.iter().all(|at| !row[*at].is_null()) => {
@@ -326,7 +326,7 @@ impl<'a> Batch<'a> {
 
     /// Finds the keys of the rows that are not identified by their primary key, and adds them to `wanted`. That takes
     /// one read of an index, or one scan, for each table.
-    fn find_candidates(&mut self, wanted: &mut Vec<Wanted>) -> SqlResult<()> {
+    fn find_candidates(&mut self, wanted: &mut Vec<RowLockRequest>) -> SqlResult<()> {
         for own in self.tables.values_mut().filter(|own| !own.candidates.is_empty()) {
             let (destination, candidates) = (&own.destination, &mut own.candidates);
             let (table, target) = (destination.table(), &destination.target);
@@ -360,7 +360,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Locks rows, and reads their newest versions into `rows`. No key may be pending, since locking may spill writes.
-    fn read(&mut self, wanted: &[Wanted]) -> SqlResult<()> {
+    fn read(&mut self, wanted: &[RowLockRequest]) -> SqlResult<()> {
         let mut groups = BTreeMap::<Option<RowLockMode>, BTreeMap<&Bytes, &Arc<Destination>>>::new();
         for (id, key, mode) in wanted {
             let Some(own) = self.tables.get(id) else { continue };

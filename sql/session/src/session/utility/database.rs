@@ -14,7 +14,7 @@ use super::UtilityStatement;
 use crate::{
     ddl::{
         authorize, database,
-        database_copy::{Original, OriginalKind},
+        database_copy::{SourceDatabase, SourceKind},
         subscription,
     },
     session::{Session, command::SchemaStatement, portal::RunningStatement},
@@ -94,7 +94,7 @@ impl Session {
             self.leave_database(&template.name, false).await.map_err(in_use)?;
         }
         let (all, mut records) = (self.catalog.current(), self.gateway.client().begin().await?);
-        let original = Original { all: &all, database: &template, kind: OriginalKind::Template };
+        let original = SourceDatabase { all: &all, database: &template, kind: SourceKind::Template };
         Box::pin(self.copy_database(name, original, &mut records)).await.map(drop)
     }
 
