@@ -14,6 +14,12 @@ const SHOP: &str = "
     INSERT INTO people (name, moods, p) SELECT 'p' || n, '{glad}', ('sad', n % 3)::pair FROM generate_series(1, 50) n;
     ALTER TABLE people ADD late mood[] DEFAULT '{sad}';
     CREATE STATISTICS pairs ON moods, p FROM people;
+    CREATE TYPE letter AS ENUM ('a', 'b', 'c', 'd', 'e', 'f', 'g', 'h');
+    CREATE TABLE hashed (k letter, n int DEFAULT 1) PARTITION BY HASH (k);
+    CREATE TABLE even PARTITION OF hashed FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+    CREATE TABLE odd (n int, k letter PRIMARY KEY);
+    ALTER TABLE hashed ATTACH PARTITION odd FOR VALUES WITH (MODULUS 2, REMAINDER 1);
+    INSERT INTO hashed SELECT unnest(enum_range(NULL::letter));
     CREATE TABLE notes (note text);
     INSERT INTO notes VALUES ('Zinc'), ('apple');
     SELECT lo_from_bytea(4711, 'a photo');
@@ -24,7 +30,9 @@ const SHOP: &str = "
     CREATE TEMPORARY TABLE scratch AS SELECT 1 AS one";
 
 /// Queries whose answers the restored database must share with the original.
-const QUERIES: [&str; 8] = [
+const QUERIES: [&str; 9] = [
+    "SELECT string_agg(hashed::text, ' ' ORDER BY k) FROM hashed
+     WHERE satisfies_hash_partition('hashed'::regclass, 2, (tableoid = 'odd'::regclass)::int, k)",
     "SELECT string_agg(people::text, ' ' ORDER BY id) FROM people",
     "SELECT string_agg(note, ' ' ORDER BY note) FROM notes",
     "SELECT string_agg(s::text, ' ' ORDER BY tablename, attname) FROM pg_stats s WHERE schemaname = 'public'",

@@ -263,6 +263,25 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
+    /// Like [`Copier::copy_rows`], but leaves out the rows that lie outside the bound of `partition` once converted.
+    /// Returns the number of the others.
+    pub(super) async fn copy_rows_within(
+        &mut self,
+        partition: &Target,
+        writer: &mut BulkWriter,
+        rows: &[(Bytes, Bytes)],
+    ) -> SqlResult<usize> {
+        let mut within = Vec::new();
+        for (key, value) in rows {
+            let made = self.converted(key, value).await?;
+            if partition.is_within_bound(&made, &self.evaluator)? {
+                within.push((key.clone(), value.clone()));
+            }
+        }
+        self.copy_rows(writer, &within).await?;
+        Ok(within.len())
+    }
+
     /// Records the key range of the rewritten table for cleanup, so that it is deleted if this node dies. Must be
     /// called before the first row is written there.
     async fn note(&self) -> SqlResult<()> {

@@ -12,6 +12,7 @@
 //! The original's user-defined types are never loaded, because the ids in a backup may mean other objects in this
 //! cluster. Its rows are decoded with the copy's types, which have the same binary formats.
 
+mod hash_partitions;
 mod records;
 mod renumbering;
 mod roles;
@@ -243,9 +244,10 @@ impl DatabaseCopy<'_> {
         all
     }
 
-    /// Copies all keys and values of the database, in one pass over `source`.
+    /// Copies all keys and values of the database, in one pass over `source` unless rows change their partition.
     async fn copy_records(&mut self, source: &mut dyn RecordSource) -> SqlResult<()> {
-        let (system, tables) = (self.system_records(), self.tables());
+        let (system, mut tables, rehashed) = (self.system_records(), self.tables(), self.rehashed_partitions()?);
+        tables.retain(|table| rehashed.iter().flatten().all(|partition| partition.id != table.id));
         let large_objects = store::rows_of(large_object::storage_id(self.original.database.id));
         let mut ranges = Vec::from_iter(system.keys().map(single_key));
         ranges.extend(tables.iter().map(|table| table.rows()));
@@ -262,19 +264,25 @@ impl DatabaseCopy<'_> {
                 }
             }
         }
+        let mut copies = Vec::new();
         for table in tables {
-            let new = self.copy_table(&table, &mut cursor).await?;
-            // A sample consists of stored rows, so it is drawn again from the copy's.
-            if analysed_tables.contains(&new.id) {
-                let sample = self.gateway.statistics().draw_sample(&new).await?;
-                self.txn.put(statistics_key(SAMPLES, new.storage_id), sample.bytes().clone())?;
-                self.txn.make_room().await?;
-            }
+            copies.push(self.copy_table(&table, &mut cursor).await?);
         }
         while let Some(page) = cursor.next_in(&large_objects).await? {
             for (key, value) in page {
                 self.copy_large_object_record(&key, value).await?;
             }
+        }
+        drop(cursor);
+        for partitions in rehashed {
+            copies.extend(self.redistribute(&partitions, source).await?);
+        }
+        // A sample consists of stored rows, so it is drawn again from the copy's.
+        copies.retain(|new| analysed_tables.contains(&new.id));
+        for new in copies {
+            let sample = self.gateway.statistics().draw_sample(&new).await?;
+            self.txn.put(statistics_key(SAMPLES, new.storage_id), sample.bytes().clone())?;
+            self.txn.make_room().await?;
         }
         Ok(())
     }
@@ -307,11 +315,15 @@ impl DatabaseCopy<'_> {
         })
     }
 
-    /// Adds the copy of the table `old` to the schema change, and loads its rows. Returns the copy's descriptor.
-    async fn copy_table(&mut self, old: &TableDescriptor, cursor: &mut Cursor<'_>) -> SqlResult<Table> {
-        // This descriptor has the copy's types, but still the original's values for columns that were added later.
-        let stored = self.copy.by_id(self.ids.id(old.id)).cloned();
-        let stored = stored.ok_or_else(|| SqlError::internal("a copied table is missing"))?;
+    /// Returns the descriptor that decodes the rows of `old`. It has the copy's types, but still the original's values
+    /// for columns that were added later.
+    fn stored(&self, old: &TableDescriptor) -> SqlResult<Table> {
+        self.copy.by_id(self.ids.id(old.id)).cloned().ok_or_else(|| SqlError::internal("a copied table is missing"))
+    }
+
+    /// Adds the copy of the table `old` to the schema change. Returns its descriptor, and how to convert the rows.
+    fn add_table(&mut self, old: &TableDescriptor) -> SqlResult<Rewrite> {
+        let stored = self.stored(old)?;
         let (mut new, mut sources) = (TableDescriptor::clone(&stored), Vec::new());
         for (at, column) in stored.columns.iter().enumerate() {
             let source = self.ids.source(at, old.columns[at].column_type, column.column_type);
@@ -327,9 +339,13 @@ impl DatabaseCopy<'_> {
         let schema = database::stored(self.new.id, &new.schema);
         self.pending.unpublished.push(new.storage_id);
         self.pending.changes.put.push(Arc::new(TableDescriptor { schema, ..new.clone() }));
+        Ok(Rewrite { new, sources, checks: Vec::new() })
+    }
 
-        let (rewrite, settings) =
-            (Rewrite { new: new.clone(), sources, checks: Vec::new() }, FormatSettings::default());
+    /// Adds the copy of the table `old` to the schema change, and loads its rows. Returns the copy's descriptor.
+    async fn copy_table(&mut self, old: &TableDescriptor, cursor: &mut Cursor<'_>) -> SqlResult<Table> {
+        let (stored, rewrite) = (self.stored(old)?, self.add_table(old)?);
+        let (new, settings) = (rewrite.new.clone(), FormatSettings::default());
         let mut copier = Copier::new((self.gateway, self.backend), &stored, rewrite, settings.clone(), &settings);
         let mut writer = copier.writer(Xmin::FROZEN);
         while let Some(rows) = cursor.next_in(&old.rows()).await? {
