@@ -20,6 +20,9 @@ const SHOP: &str = "
     CREATE TABLE odd (n int, k letter PRIMARY KEY);
     ALTER TABLE hashed ATTACH PARTITION odd FOR VALUES WITH (MODULUS 2, REMAINDER 1);
     INSERT INTO hashed SELECT unnest(enum_range(NULL::letter));
+    ALTER INDEX people_twice_idx ALTER 1 SET STATISTICS 50;
+    CREATE TABLE words (word text);
+    DO 'BEGIN FOR n IN 1..8 LOOP CREATE INDEX ON words (word text_pattern_ops) WITH (fillfactor = 50); END LOOP; END';
     CREATE TABLE notes (note text);
     INSERT INTO notes VALUES ('Zinc'), ('apple');
     SELECT lo_from_bytea(4711, 'a photo');
@@ -30,7 +33,10 @@ const SHOP: &str = "
     CREATE TEMPORARY TABLE scratch AS SELECT 1 AS one";
 
 /// Queries whose answers the restored database must share with the original.
-const QUERIES: [&str; 9] = [
+const QUERIES: [&str; 10] = [
+    "SELECT string_agg(concat(indexdef, attstattarget), ' ' ORDER BY indexname)
+     FROM pg_indexes JOIN pg_class c ON relname = indexname JOIN pg_attribute ON attrelid = c.oid
+     WHERE schemaname = 'public'",
     "SELECT string_agg(hashed::text, ' ' ORDER BY k) FROM hashed
      WHERE satisfies_hash_partition('hashed'::regclass, 2, (tableoid = 'odd'::regclass)::int, k)",
     "SELECT string_agg(people::text, ' ' ORDER BY id) FROM people",

@@ -99,11 +99,13 @@ impl Renumbering {
             AnnotationKind::LocalCheck,
             AnnotationKind::IndexColumnNames,
         ] {
-            for member in old.member_ids() {
-                table.annotate(topic, member, None);
+            // In another cluster, a new id may equal an old one. So all old entries go first.
+            table.family.remove_annotations(topic, |_| true);
+            for member in old.member_ids().chain([WHOLE]) {
                 table.annotate(topic, self.id(member), old.annotation(topic, member).map(str::to_owned));
             }
         }
+        table.family.renumber_annotations(AnnotationKind::IndexStatistics, |oid| self.oid(oid));
         table.family.remove_annotations(AnnotationKind::CollatorVersion, |_| true);
         table.annotate(AnnotationKind::Truncation, WHOLE, None);
         for topic in [
