@@ -175,6 +175,10 @@ def objects(migration, _):
     migration.checks.holds("the report leaves nothing behind", "objects" not in left and "migrate" not in left)
     migration.run("the cluster catches up", [], True, "has caught up")
     migration.source(OBJECT_WRITES)
+    for write in ["lo_put(4711, 1, float8send(random()))", "nextval('log_id_seq')"]:
+        with migration.load([f"SELECT {write}"], "--rate", "200", "-c", "1"), migration.started("--cut-over") as process:
+            wait_for("the command waits", PATIENCE_SECONDS, lambda: migration.log.read_text().count("following:") > 4 or process.poll() is not None)
+            migration.checks.holds(f"{write} holds the cut-over back", process.poll() is None)
     migration.run("the cut-over completes", ["--cut-over"], True, "tables are equal")
     migration.check_result()
     migration.check_same("the other objects are equal", OBJECT_QUERIES)

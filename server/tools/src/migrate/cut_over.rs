@@ -1,14 +1,15 @@
 //! The cut-over: copies what the subscription does not carry, and compares all tables.
 //!
 //! It takes no lock at the source, so it cannot stop a late write. It notices one instead: with the subscription
-//! disabled, every change of a published table stays in the slot. The other tables are read once more at the end.
+//! disabled, every change of a published table stays in the slot. Everything else is read once more at the end.
 
 use std::pin::pin;
 
 use anyhow::{Context, bail};
 use futures::{SinkExt, TryStreamExt};
 use postgres_protocol::escape::escape_literal;
-use tokio_postgres::error::SqlState;
+use sha2::{Digest, Sha256};
+use tokio_postgres::{Client, error::SqlState};
 
 use super::{
     comparison::{self, Checksum, ChecksumBuilder},
@@ -30,6 +31,10 @@ const LARGE_OBJECTS: &str = "
                                   CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END), '; ')
          FROM aclexplode(lomacl) WHERE grantee <> lomowner))
     FROM pg_largeobject_metadata m WHERE m.oid > $1 ORDER BY m.oid LIMIT 1000";
+
+/// Selects the last value of each permanent sequence.
+const SEQUENCE_VALUES: &str = "SELECT format('%I.%I %s', schemaname, sequencename, last_value)
+                               FROM pg_sequences WHERE schemaname !~ '^pg_' ORDER BY 1";
 
 /// Returns whether a transaction of the source's database has written something and not ended yet.
 pub(super) async fn has_open_writers(source: &Source) -> anyhow::Result<bool> {
@@ -57,11 +62,13 @@ pub(super) async fn run(
     }
     println!("Cutting over: copying the rest, and comparing {} tables.", all.len());
     let (published, others): (Vec<&Table>, Vec<&Table>) = all.iter().partition(|table| table.obstacle.is_none());
-    let mut copies = Vec::new();
+    let (sequences, mut copies) = (texts(&source.client, SEQUENCE_VALUES).await?, Vec::new());
     for table in &others {
         copies.push(copy_table(source, target, table).await.with_context(|| format!("copying {}", table.name))?);
     }
-    copy_large_objects(source, target).await.context("copying the large objects")?;
+    target.client.batch_execute("SELECT count(lo_unlink(oid)) FROM pg_largeobject_metadata").await?;
+    let large_objects =
+        read_large_objects(&source.client, Some(&target.client)).await.context("copying the large objects")?;
     refresh_materialized_views(source, target).await?;
     let (mut rows, mut differences) = (0, Vec::new());
     for table in published.into_iter().chain(others.iter().copied()) {
@@ -78,7 +85,10 @@ pub(super) async fn run(
         }
     }
     copy_sequences(source, target).await?;
-    if was_written(source, subscription).await? {
+    if read_large_objects(&source.client, None).await? != large_objects
+        || texts(&source.client, SEQUENCE_VALUES).await? != sequences
+        || was_written(source, subscription).await?
+    {
         return Ok(false);
     }
     if !differences.is_empty() {
@@ -116,25 +126,30 @@ async fn copy_table(source: &Source, target: &Target, table: &Table) -> anyhow::
     Ok(checksum.finish())
 }
 
-/// Replaces the target's large objects.
-async fn copy_large_objects(source: &Source, target: &Target) -> anyhow::Result<()> {
-    target.client.batch_execute("SELECT count(lo_unlink(oid)) FROM pg_largeobject_metadata").await?;
-    let read = source.client.prepare("SELECT lo_get($1, $2, $3)").await?;
-    let write = target.client.prepare("SELECT lo_put($1, $2, $3)").await?;
-    let mut oid = 0_u32;
+/// Returns a hash of the oids and contents of a database's large objects. Also creates them in `copy_to`, if given.
+async fn read_large_objects(client: &Client, copy_to: Option<&Client>) -> anyhow::Result<Vec<u8>> {
+    let read = client.prepare("SELECT lo_get($1, $2, $3)").await?;
+    let output = match copy_to {
+        Some(target) => Some((target, target.prepare("SELECT lo_put($1, $2, $3)").await?)),
+        None => None,
+    };
+    let (mut oid, mut hash) = (0_u32, Sha256::new());
     loop {
-        let rows = source.client.query(LARGE_OBJECTS, &[&oid]).await?;
+        let rows = client.query(LARGE_OBJECTS, &[&oid]).await?;
         if rows.is_empty() {
-            return Ok(());
+            return Ok(hash.finalize()[..].to_vec());
         }
         for row in rows {
             oid = row.try_get(0)?;
-            target.client.batch_execute(row.try_get(1)?).await?;
+            if let Some(target) = copy_to {
+                target.batch_execute(row.try_get(1)?).await?;
+            }
             for offset in (0_i64..).step_by(CHUNK_BYTES as usize) {
-                let chunk: Vec<u8> =
-                    source.client.query_one(&read, &[&oid, &offset, &CHUNK_BYTES]).await?.try_get(0)?;
-                if !chunk.is_empty() {
-                    target.client.execute(&write, &[&oid, &offset, &chunk]).await?;
+                let chunk: Vec<u8> = client.query_one(&read, &[&oid, &offset, &CHUNK_BYTES]).await?.try_get(0)?;
+                hash.update(format!("{oid} {} ", chunk.len()));
+                hash.update(&chunk);
+                if let Some((target, write)) = output.as_ref().filter(|_| !chunk.is_empty()) {
+                    target.execute(write, &[&oid, &offset, &chunk]).await?;
                 }
                 if chunk.len() < CHUNK_BYTES as usize {
                     break;

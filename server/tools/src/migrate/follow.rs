@@ -38,9 +38,9 @@ const DUMP_REST_FACTOR: u32 = 20;
 /// The most positions of the source's WAL that are remembered. Beyond it, the lag is overestimated.
 const MAX_SAMPLES: usize = 100_000;
 
-/// Selects a number that grows with each write to the source's permanent tables.
+/// Selects a number that grows with each write to the source's permanent tables and large objects.
 const WRITTEN_ROWS: &str = "SELECT coalesce(sum(n_tup_ins + n_tup_upd + n_tup_del), 0)::text
-                            FROM pg_stat_user_tables WHERE schemaname !~ '^pg_temp'";
+                            FROM pg_stat_all_tables WHERE schemaname !~ '^pg_' OR relname ~ '^pg_largeobject'";
 
 /// When the cut-over happens.
 pub(super) struct CutOverPolicy {
