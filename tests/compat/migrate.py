@@ -184,6 +184,11 @@ def objects(migration, _):
     migration.check_same("the other objects are equal", OBJECT_QUERIES)
     migration.run("another run changes nothing", ["--cut-over"], True, "is complete")
     migration.run("a complete migration cannot be restarted", ["--restart"], False, "passed its cut-over")
+    # This is the state after a kill just before the end.
+    state = migration.target("SHOW flaredb_migrate.state").replace("complete", "verified")
+    migration.target(f"ALTER DATABASE objects SET flaredb_migrate.state = '{state}'")
+    migration.source("INSERT INTO keyless VALUES (9)")
+    migration.run("a write after an interrupted cut-over is noticed", ["--cut-over"], False, "was written after")
 
 
 def mistakes(migration):

@@ -102,6 +102,20 @@ pub(super) async fn run(
     Ok(true)
 }
 
+/// Returns whether the tables and large objects of both sides are equal, and if so copies the sequences again.
+pub(super) async fn verify_again(source: &Source, target: &Target) -> anyhow::Result<bool> {
+    for table in tables::to_move(source, target, true).await? {
+        let (theirs, ours) = comparison::checksums(source, target, &table).await?;
+        if theirs != ours {
+            return Ok(false);
+        }
+    }
+    if read_large_objects(&source.client, None).await? != read_large_objects(&target.client, None).await? {
+        return Ok(false);
+    }
+    copy_sequences(source, target).await.map(|()| true)
+}
+
 /// Replaces the rows of a table in the target, in one transaction. Returns the checksum of what the source has sent.
 async fn copy_table(source: &Source, target: &Target, table: &Table) -> anyhow::Result<Checksum> {
     let (name, columns) = (table.name.quoted(), &table.written_columns);

@@ -165,7 +165,8 @@ async fn migrate(options: &mut MigrateOptions, policy: &CutOverPolicy) -> anyhow
                 return Ok(());
             }
         }
-        Phase::Verified | Phase::Complete => {}
+        Phase::Verified => resume_cut_over(&source, &target, &state).await?,
+        Phase::Complete => {}
     }
     if state.phase == Phase::Verified {
         Subscription::new(&source, &target, &state).remove().await?;
@@ -187,6 +188,20 @@ async fn begin(options: &MigrateOptions, source: &Source, cluster: &Cluster) -> 
     schema::commit(&target, &statements, &state, options.skip_refused).await?;
     source.lock(&state.name).await?;
     Ok((target, state))
+}
+
+/// Checks a cut-over whose run has ended before it reported success, so that the application may have gone back to the
+/// source. Aborts the migration if the two sides differ by now.
+async fn resume_cut_over(source: &Source, target: &Target, state: &State) -> anyhow::Result<()> {
+    println!("The cut-over was interrupted, so the tables are compared again.");
+    if cut_over::verify_again(source, target).await? {
+        return Ok(());
+    }
+    abort(source, target, State { phase: Phase::Aborted, ..state.clone() }).await?;
+    bail!(
+        "the source or the cluster was written after the interrupted cut-over. If the application has used only the \
+         cluster since, nothing is left to do. Otherwise --restart empties the target database and starts again"
+    )
 }
 
 async fn abort(source: &Source, target: &Target, state: State) -> anyhow::Result<()> {
