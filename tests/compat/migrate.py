@@ -216,7 +216,7 @@ def failures(migration, options):
     migration.source("""
         CREATE TABLE account (id int PRIMARY KEY, balance numeric); INSERT INTO account SELECT n, 0 FROM generate_series(1, 2000) n;
         CREATE TABLE entry (id serial PRIMARY KEY, account int REFERENCES account, amount int); INSERT INTO entry (account) VALUES (1);
-        CREATE TABLE trail (account int)""")
+        CREATE TABLE trail (account int); ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC""")
     mistakes(migration)
     script = """\\set a random(1, 2000)
         BEGIN; UPDATE account SET balance = balance + 1 WHERE id = :a; INSERT INTO entry (account, amount) VALUES (:a, 1);
@@ -245,6 +245,7 @@ def failures(migration, options):
     for line in ["Cutting over", "Cutting over", "tables are equal", "tables are equal", ""]:
         killed_after(line, "--cut-over")
     migration.run("the migration completes after the kills", ["--cut-over"], True, "is complete")
+    migration.check_same("--restart grants nothing", ["SELECT relacl FROM pg_class WHERE relname = 'trail'", "SELECT defaclacl FROM pg_default_acl"])
     migration.check_result()
 
 

@@ -98,6 +98,21 @@ const POSTPONED: &str = "
             FROM pg_event_trigger JOIN modes ON letter = evtenabled::text
     ) AS steps (step, removal, additions) ORDER BY step NULLS LAST, 1";
 
+/// Selects the statements that undo ALTER DEFAULT PRIVILEGES in the current database. A dump grants only what differs
+/// from the built-in defaults, so its objects must be created under those.
+const DEFAULT_PRIVILEGE_RESETS: &str = "
+    WITH defaults AS (
+        SELECT d.*, objects, concat('ALTER DEFAULT PRIVILEGES FOR ROLE ', defaclrole::regrole::text,
+                                    ' IN SCHEMA ' || nullif(defaclnamespace, 0)::regnamespace::text) AS head
+        FROM pg_default_acl d JOIN (VALUES ('r', 'TABLES'), ('S', 'SEQUENCES'), ('f', 'FUNCTIONS'), ('T', 'TYPES'),
+            ('n', 'SCHEMAS')) AS kinds (letter, objects) ON letter = defaclobjtype::text)
+    SELECT statement FROM (
+        SELECT 1, format('%s REVOKE ALL ON %s FROM %s', head, objects,
+            CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END) FROM defaults, aclexplode(defaclacl)
+        UNION SELECT 2, format('%s GRANT ALL ON %s TO %s%s', head, objects, defaclrole::regrole::text,
+            CASE WHEN objects IN ('FUNCTIONS', 'TYPES') THEN ', PUBLIC' END) FROM defaults WHERE defaclnamespace = 0
+    ) AS steps (step, statement) ORDER BY step";
+
 /// Selects the statements that drop everything in the current database.
 const DROPS: &str = "
     SELECT statement FROM (
@@ -184,6 +199,7 @@ pub(super) async fn statements(source: &Source, target: &Target, dump: &Dump) ->
     for row in source.client.query(PROPERTIES, &[&target.database]).await? {
         statements.push(Statement::new(row.try_get(0)?));
     }
+    statements.extend(texts(&target.client, DEFAULT_PRIVILEGE_RESETS).await?.into_iter().map(Statement::new));
     statements.extend(dump.0.iter().cloned());
     statements.extend(settings(source, target, &created).await?);
     Ok(statements)
