@@ -48,6 +48,7 @@ CREATE FUNCTION total() RETURNS bigint BEGIN ATOMIC SELECT 1; SELECT CASE WHEN t
 CREATE MATERIALIZED VIEW inner_view AS SELECT count(*) FROM keyless; CREATE MATERIALIZED VIEW a_view AS TABLE inner_view;
 SELECT lo_from_bytea(4711, convert_to(repeat('photo', 300000), 'UTF8')); GRANT SELECT ON LARGE OBJECT 4711 TO objects_reader;
 GRANT SELECT ON keyless TO objects_reader;
+SET DateStyle = German; CREATE MATERIALIZED VIEW days AS SELECT d::text FROM "My Schema"."a;b" WHERE id = 1;
 """
 OBJECT_WRITES = """
 UPDATE keyless SET n = n + 1; UPDATE deferred SET id = 3 - id; UPDATE child SET n = 2; DELETE FROM cache; INSERT INTO cache VALUES (2);
@@ -56,6 +57,7 @@ INSERT INTO "My Schema"."a;b" (d) VALUES ('2026-03-04');
 """
 OBJECT_QUERIES = [
     "TABLE a_view",
+    "TABLE days",
     "SELECT md5(lo_get(oid)), lomacl FROM pg_largeobject_metadata",
     "SELECT tgrelid::regclass::text, tgname, tgenabled FROM pg_trigger WHERE NOT tgisinternal ORDER BY 1",
     "SELECT conrelid::regclass::text, convalidated, obj_description(oid) FROM pg_constraint WHERE conname = 'positive' ORDER BY 1",

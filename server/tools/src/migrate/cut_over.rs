@@ -175,20 +175,23 @@ async fn read_large_objects(client: &Client, copy_to: Option<&Client>) -> anyhow
 
 /// Fills the materialized views that have rows at the source.
 async fn refresh_materialized_views(source: &Source, target: &Target) -> anyhow::Result<()> {
-    /// A view's query runs with the settings of the application's sessions.
-    const REFRESH: &str =
-        "SET LOCAL search_path TO DEFAULT; SET LOCAL TimeZone TO DEFAULT; SET LOCAL row_security = on;
-                           REFRESH MATERIALIZED VIEW";
+    /// A view's query runs with the settings that a new session of the source has.
+    const SETTINGS: &str = "
+        SELECT format('SELECT pg_catalog.set_config(%L, %L, true);', name, reset_val) FROM pg_settings
+        WHERE name IN ('search_path', 'TimeZone', 'DateStyle', 'IntervalStyle', 'extra_float_digits', 'bytea_output',
+                       'default_text_search_config')";
+    let settings = texts(&source.client, SETTINGS).await?.concat();
+    let refresh = format!("{settings} SET LOCAL row_security = on; REFRESH MATERIALIZED VIEW");
     let mut waiting = tables::shared_relations(source, target, "c.relkind = 'm' AND c.relispopulated").await?;
     for view in &waiting {
-        target.client.batch_execute(&format!("{REFRESH} {} WITH NO DATA", view.quoted())).await?;
+        target.client.batch_execute(&format!("{refresh} {} WITH NO DATA", view.quoted())).await?;
     }
     // A view that reads an empty one fails, and waits for the next round. That finds the order even where a function
     // hides the dependency.
     while !waiting.is_empty() {
         let count = waiting.len();
         for view in std::mem::take(&mut waiting) {
-            match target.client.batch_execute(&format!("{REFRESH} {}", view.quoted())).await {
+            match target.client.batch_execute(&format!("{refresh} {}", view.quoted())).await {
                 Err(error) if error.code() == Some(&SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE) => waiting.push(view),
                 outcome => outcome.with_context(|| format!("refreshing {view}"))?,
             }
