@@ -40,6 +40,9 @@ INSERT INTO parent VALUES (1, -1); INSERT INTO child VALUES (2, -2);
 ALTER TABLE parent ADD CONSTRAINT positive CHECK (n > 0) NOT VALID; COMMENT ON CONSTRAINT positive ON parent IS 'new rows';
 CREATE TABLE events (id int PRIMARY KEY, at timestamptz DEFAULT now()) PARTITION BY RANGE (id);
 CREATE TABLE early PARTITION OF events FOR VALUES FROM (0) TO (100); CREATE TABLE late PARTITION OF events DEFAULT;
+CREATE TYPE letter AS ENUM ('a', 'b', 'c', 'd', 'e', 'f', 'g', 'h'); CREATE TABLE hashed (k letter PRIMARY KEY) PARTITION BY HASH (k);
+CREATE TABLE hashed_0 PARTITION OF hashed FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+CREATE TABLE hashed_1 PARTITION OF hashed FOR VALUES WITH (MODULUS 2, REMAINDER 1); INSERT INTO hashed SELECT unnest(enum_range(NULL::letter));
 CREATE TABLE log (id serial PRIMARY KEY, event int);
 CREATE FUNCTION logged() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.log (event) VALUES (NEW.id); RETURN NULL; END';
 CREATE TRIGGER logged AFTER INSERT ON events FOR EACH ROW EXECUTE FUNCTION logged(); ALTER TABLE events ENABLE ALWAYS TRIGGER logged;
@@ -57,6 +60,7 @@ INSERT INTO "My Schema"."a;b" (d) VALUES ('2026-03-04');
 """
 OBJECT_QUERIES = [
     "TABLE a_view",
+    "TABLE hashed",
     "TABLE days",
     "SELECT md5(lo_get(oid)), lomacl FROM pg_largeobject_metadata",
     "SELECT tgrelid::regclass::text, tgname, tgenabled FROM pg_trigger WHERE NOT tgisinternal ORDER BY 1",
@@ -125,6 +129,8 @@ class Migration:
     def check_result(self):
         names = "SELECT oid::regclass FROM pg_class WHERE relkind = '{}' AND relnamespace::regnamespace::text !~ '^(pg_|information_schema)'"
         tables, sequences = (self.source(names.format(kind)).splitlines() for kind in "rS")
+        # The rows of these partitions depend on oids.
+        tables = [name for name in tables if not name.startswith("hashed_")]
         self.check_same(f"{len(tables)} tables are equal", [f"SET TimeZone = UTC; SELECT * FROM ONLY {name}" for name in tables])
         self.check_same(f"{len(sequences)} sequences are equal", [f"SELECT last_value, is_called FROM {name}" for name in sequences])
         self.check_source_is_clean()

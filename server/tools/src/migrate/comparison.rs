@@ -50,7 +50,7 @@ impl ChecksumBuilder {
 
 /// Returns the checksum of some `columns` of a table's own rows.
 pub(super) async fn checksum(client: &Client, table: &Table, columns: &str) -> anyhow::Result<Checksum> {
-    let copy = format!("COPY (SELECT {columns} FROM ONLY {}) TO STDOUT", table.name.quoted());
+    let copy = format!("COPY (SELECT {columns} FROM {}) TO STDOUT", table.reference());
     let mut output = pin!(client.copy_out(&copy).await?);
     let mut checksum = ChecksumBuilder::default();
     while let Some(data) = output.try_next().await? {

@@ -118,14 +118,14 @@ pub(super) async fn verify_again(source: &Source, target: &Target) -> anyhow::Re
 
 /// Replaces the rows of a table in the target, in one transaction. Returns the checksum of what the source has sent.
 async fn copy_table(source: &Source, target: &Target, table: &Table) -> anyhow::Result<Checksum> {
-    let (name, columns) = (table.name.quoted(), &table.written_columns);
+    let (name, from, columns) = (table.name.quoted(), table.reference(), &table.written_columns);
     let list = if columns.is_empty() { String::new() } else { format!("({columns})") };
     target.client.batch_execute("BEGIN").await?;
     let mut checksum = ChecksumBuilder::default();
     let copy = async {
         // TRUNCATE is refused for a table that a foreign key references.
-        target.client.batch_execute(&format!("DELETE FROM ONLY {name}")).await?;
-        let mut input = pin!(source.client.copy_out(&format!("COPY {name} {list} TO STDOUT")).await?);
+        target.client.batch_execute(&format!("DELETE FROM {from}")).await?;
+        let mut input = pin!(source.client.copy_out(&format!("COPY (SELECT {columns} FROM {from}) TO STDOUT")).await?);
         let mut output = pin!(target.client.copy_in(&format!("COPY {name} {list} FROM STDIN")).await?);
         while let Some(data) = input.try_next().await? {
             checksum.update(&data);

@@ -11,6 +11,12 @@ use super::servers::{Source, Target};
 /// Selects the relations of users. `c` is the row of `pg_class`, and `n` that of its schema.
 pub(super) const IS_USER_RELATION: &str = "n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'flaredb')";
 
+/// Selects the roots of the partition trees in which a row may belong to another partition in the target. An enum is
+/// hashed by the oid of its label, also within an array, a range or a row.
+const REHASHED_ROOTS: &str = "
+    SELECT pg_partition_root(partrelid)::oid FROM pg_partitioned_table JOIN pg_opclass o ON o.oid = ANY (partclass)
+    JOIN pg_type t ON t.oid = opcintype WHERE partstrat = 'h' AND typtype = 'p'";
+
 /// The name of a relation. It is displayed without quotes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct RelationName {
@@ -55,17 +61,25 @@ pub(super) async fn shared_relations(
     Ok(relations(&source.client, condition).await?.intersection(&present).cloned().collect())
 }
 
-/// A table of the source that stores rows. A partition is one, and a partitioned table is not.
+/// A table of the source that stores rows, or one of the [`REHASHED_ROOTS`] in place of its partitions.
 pub(super) struct Table {
     pub name: RelationName,
+    is_partitioned: bool,
     /// The size of its rows on disk, in bytes.
     pub bytes: u64,
     /// The quoted names of all columns, separated by commas.
     pub columns: String,
     /// Like `columns`, without the generated ones.
     pub written_columns: String,
-    /// Why the table cannot be published. PostgreSQL would refuse either that, or UPDATE and DELETE from then on.
+    /// Why the table cannot be published. Mostly, PostgreSQL would refuse that, or UPDATE and DELETE from then on.
     pub obstacle: Option<String>,
+}
+
+impl Table {
+    /// Returns the table as an item of a FROM clause, which includes partitions but no inheritance children.
+    pub fn reference(&self) -> String {
+        format!("{}{}", if self.is_partitioned { "" } else { "ONLY " }, self.name.quoted())
+    }
 }
 
 fn column_list(row: &Row, at: usize) -> Result<String, tokio_postgres::Error> {
@@ -78,22 +92,28 @@ pub(super) async fn of_source(source: &Source) -> anyhow::Result<Vec<Table>> {
     // Before version 18, the identity FULL leaves generated columns out. From 18 on, it must publish them.
     let is_generated_in_full = source.major_version >= 18;
     let query = format!(
-        "SELECT n.nspname::text, c.relname::text, coalesce(pg_table_size(c.oid), 0),
+        "SELECT n.nspname::text, c.relname::text,
+                coalesce((SELECT sum(pg_table_size(relid))::int8 FROM pg_partition_tree(c.oid) WHERE c.relkind = 'p'),
+                         pg_table_size(c.oid), 0),
                 ARRAY({columns} ORDER BY attnum), ARRAY({columns} AND attgenerated = '' ORDER BY attnum),
-                CASE WHEN c.relpersistence = 'u' THEN 'it is unlogged'
+                CASE WHEN c.relkind = 'p' THEN 'the hash of its partition key may differ in the cluster'
+                     WHEN c.relpersistence = 'u' THEN 'it is unlogged'
                      WHEN c.relreplident <> 'f' AND i.indrelid IS NULL THEN 'it has no replica identity'
                      WHEN EXISTS ({columns} AND attgenerated <> ''
                                   AND (attnum = ANY (i.indkey) OR c.relreplident = 'f' AND {is_generated_in_full}))
-                     THEN 'its replica identity has a generated column' END
+                     THEN 'its replica identity has a generated column' END, c.relkind = 'p'
          FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
          LEFT JOIN pg_index i ON i.indrelid = c.oid AND i.indisvalid AND i.indimmediate
               AND (c.relreplident = 'd' AND i.indisprimary OR c.relreplident = 'i' AND i.indisreplident)
-         WHERE c.relkind = 'r' AND {IS_USER_RELATION} ORDER BY 1, 2"
+         WHERE {IS_USER_RELATION} AND (c.oid IN ({REHASHED_ROOTS})
+              OR c.relkind = 'r' AND NOT (c.relispartition AND pg_partition_root(c.oid)::oid IN ({REHASHED_ROOTS})))
+         ORDER BY 1, 2"
     );
     let mut tables = Vec::new();
     for row in source.client.query(&query, &[]).await? {
         tables.push(Table {
             name: RelationName::of(&row)?,
+            is_partitioned: row.try_get(6)?,
             bytes: row.try_get::<_, i64>(2)?.unsigned_abs(),
             columns: column_list(&row, 3)?,
             written_columns: column_list(&row, 4)?,
@@ -105,7 +125,7 @@ pub(super) async fn of_source(source: &Source) -> anyhow::Result<Vec<Table>> {
 
 /// Returns the source's tables that the target has too. Fails if it lacks one, unless `may_skip` is set.
 pub(super) async fn to_move(source: &Source, target: &Target, may_skip: bool) -> anyhow::Result<Vec<Table>> {
-    let present = relations(&target.client, "c.relkind = 'r'").await?;
+    let present = relations(&target.client, "c.relkind IN ('r', 'p')").await?;
     let (tables, missing): (Vec<_>, Vec<_>) =
         of_source(source).await?.into_iter().partition(|table| present.contains(&table.name));
     for table in missing {
