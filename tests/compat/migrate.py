@@ -56,7 +56,7 @@ SET DateStyle = German; CREATE MATERIALIZED VIEW days AS SELECT d::text FROM "My
 OBJECT_WRITES = """
 UPDATE keyless SET n = n + 1; UPDATE deferred SET id = 3 - id; UPDATE child SET n = 2; DELETE FROM cache; INSERT INTO cache VALUES (2);
 INSERT INTO events VALUES (2), (201); UPDATE events SET id = 300 WHERE id = 1; UPDATE whole SET t = 'b'; SELECT lo_put(4711, 0, 'P');
-INSERT INTO "My Schema"."a;b" (d) VALUES ('2026-03-04');
+INSERT INTO "My Schema"."a;b" (d) VALUES ('2026-03-04'); ALTER ROLE objects_reader CREATEDB;
 """
 OBJECT_QUERIES = [
     "TABLE a_view",
@@ -187,7 +187,7 @@ def objects(migration, _):
         with migration.load([f"SELECT {write}"], "--rate", "200", "-c", "1"), migration.started("--cut-over") as process:
             wait_for("the command waits", PATIENCE_SECONDS, lambda: migration.log.read_text().count("following:") > 4 or process.poll() is not None)
             migration.checks.holds(f"{write} holds the cut-over back", process.poll() is None)
-    migration.run("the cut-over completes", ["--cut-over"], True, "tables are equal")
+    migration.run("the cut-over completes", ["--cut-over"], True, "tables are equal", "objects_reader NOLOGIN CREATEDB")
     migration.check_result()
     migration.check_same("the other objects are equal", OBJECT_QUERIES)
     migration.run("another run changes nothing", ["--cut-over"], True, "is complete")

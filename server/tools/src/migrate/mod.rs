@@ -169,6 +169,7 @@ async fn migrate(options: &mut MigrateOptions, policy: &CutOverPolicy) -> anyhow
         Phase::Complete => {}
     }
     if state.phase == Phase::Verified {
+        report::print_different_roles(&source, &target).await?;
         Subscription::new(&source, &target, &state).remove().await?;
         State { phase: Phase::Complete, ..state }.write(&target).await?;
     }

@@ -2,13 +2,15 @@
 //!
 //! The roles and the schema are really created, in a scratch database and in a transaction that is rolled back.
 
+use std::collections::BTreeSet;
+
 use anyhow::ensure;
 use indicatif::HumanBytes;
 
 use super::{
     dump::Dump,
     schema::{self, Diagnostics, PasswordTransfer, PostDataObjects},
-    servers::{Cluster, Locale, Source, digest, texts},
+    servers::{Cluster, Locale, Source, Target, digest, texts},
     state::{NAME_PREFIX, State},
     tables::{self, IS_USER_RELATION, Table},
 };
@@ -50,6 +52,30 @@ const REMARKS: &str = "
         FROM pg_replication_slots WHERE database = current_database() AND starts_with(slot_name, '{PREFIX}')
     UNION ALL SELECT format('Text is converted from %s to UTF8.', current_setting('server_encoding'))
         WHERE current_setting('server_encoding') <> 'UTF8'";
+
+/// Selects a description of each role, with its attributes and the roles that it is a member of.
+const ROLE_SUMMARIES: &str = r#"
+    SELECT concat_ws(' ', quote_ident(rolname), CASE WHEN rolcanlogin THEN 'LOGIN' ELSE 'NOLOGIN' END,
+        CASE WHEN rolsuper THEN 'SUPERUSER' END, CASE WHEN NOT rolinherit THEN 'NOINHERIT' END,
+        CASE WHEN rolcreaterole THEN 'CREATEROLE' END, CASE WHEN rolcreatedb THEN 'CREATEDB' END,
+        CASE WHEN rolreplication THEN 'REPLICATION' END, CASE WHEN rolbypassrls THEN 'BYPASSRLS' END,
+        'VALID UNTIL ' || quote_literal(rolvaliduntil),
+        (SELECT 'IN ROLE ' || string_agg(quote_ident(g.rolname), ', ' ORDER BY g.rolname COLLATE "C") FROM pg_roles g
+         WHERE g.oid IN (SELECT roleid FROM pg_auth_members WHERE member = r.oid)))
+    FROM pg_roles r WHERE rolname !~ '^pg_' ORDER BY rolname"#;
+
+/// Prints the source's roles that the cluster lacks or has in another form. They are not changed, because other
+/// databases share them, and because NOLOGIN at the source may only serve to stop the writes.
+pub(super) async fn print_different_roles(source: &Source, target: &Target) -> anyhow::Result<()> {
+    let present = BTreeSet::from_iter(texts(&target.client, ROLE_SUMMARIES).await?);
+    let mut different = texts(&source.client, ROLE_SUMMARIES).await?;
+    different.retain(|role| !present.contains(role));
+    if !different.is_empty() {
+        println!("Warning: these roles are missing or different in the cluster. The source has:");
+        println!("  {}", different.join("\n  "));
+    }
+    Ok(())
+}
 
 /// What a migration would meet.
 pub(super) struct Report {
