@@ -50,7 +50,7 @@ INSERT INTO events VALUES (1), (200);
 CREATE FUNCTION total() RETURNS bigint BEGIN ATOMIC SELECT 1; SELECT CASE WHEN true THEN count(*) END FROM events; END;
 CREATE MATERIALIZED VIEW inner_view AS SELECT count(*) FROM keyless; CREATE MATERIALIZED VIEW a_view AS TABLE inner_view;
 SELECT lo_from_bytea(4711, convert_to(repeat('photo', 300000), 'UTF8')); GRANT SELECT ON LARGE OBJECT 4711 TO objects_reader;
-GRANT SELECT ON keyless TO objects_reader;
+GRANT SELECT ON keyless TO objects_reader; REVOKE UPDATE ON LARGE OBJECT 4711 FROM postgres;
 SET DateStyle = German; CREATE MATERIALIZED VIEW days AS SELECT d::text FROM "My Schema"."a;b" WHERE id = 1;
 """
 OBJECT_WRITES = """

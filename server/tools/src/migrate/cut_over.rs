@@ -26,10 +26,11 @@ const LARGE_OBJECTS: &str = "
     SELECT m.oid, concat_ws('; ',
         format('SELECT lo_create(%s); ALTER LARGE OBJECT %1$s OWNER TO %s', m.oid, lomowner::regrole),
         format('COMMENT ON LARGE OBJECT %s IS ', m.oid) || quote_literal(obj_description(m.oid, 'pg_largeobject')),
+        CASE WHEN lomacl IS NOT NULL THEN format('REVOKE ALL ON LARGE OBJECT %s FROM %s', m.oid, lomowner::regrole) END,
         (SELECT string_agg(format('GRANT %s ON LARGE OBJECT %s TO %s%s', privilege_type, m.oid,
                                   CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END,
                                   CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END), '; ')
-         FROM aclexplode(lomacl) WHERE grantee <> lomowner))
+         FROM aclexplode(lomacl)))
     FROM pg_largeobject_metadata m WHERE m.oid > $1 ORDER BY m.oid LIMIT 1000";
 
 /// Selects the last value of each permanent sequence.
