@@ -12,8 +12,8 @@ use tokio_postgres::Client;
 
 use crate::postgres_client::ConnectionString;
 
-/// The oldest major version of PostgreSQL whose catalog the migration can read.
-const OLDEST_VERSION: u32 = 13;
+/// The oldest major version of PostgreSQL that a subscription can follow.
+const OLDEST_VERSION: u32 = 15;
 /// How long a run waits for the sessions of another one. Those of a killed run stay until their statements end.
 const LOCK_PATIENCE: Duration = Duration::from_secs(20);
 /// The pause between two looks at something that is about to change.
