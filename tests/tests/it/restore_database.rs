@@ -23,6 +23,7 @@ const SHOP: &str = "
     ALTER INDEX people_twice_idx ALTER 1 SET STATISTICS 50;
     CREATE TABLE words (word text);
     DO 'BEGIN FOR n IN 1..8 LOOP CREATE INDEX ON words (word text_pattern_ops) WITH (fillfactor = 50); END LOOP; END';
+    CREATE TABLE duties AS SELECT 'ann'::regrole AS one, '{bob}'::regrole[] AS many;
     CREATE TABLE notes (note text);
     INSERT INTO notes VALUES ('Zinc'), ('apple');
     SELECT lo_from_bytea(4711, 'a photo');
@@ -33,7 +34,8 @@ const SHOP: &str = "
     CREATE TEMPORARY TABLE scratch AS SELECT 1 AS one";
 
 /// Queries whose answers the restored database must share with the original.
-const QUERIES: [&str; 10] = [
+const QUERIES: [&str; 11] = [
+    "SELECT concat(one, many) FROM duties",
     "SELECT string_agg(concat(indexdef, attstattarget), ' ' ORDER BY indexname)
      FROM pg_indexes JOIN pg_class c ON relname = indexname JOIN pg_attribute ON attrelid = c.oid
      WHERE schemaname = 'public'",

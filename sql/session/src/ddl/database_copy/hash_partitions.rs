@@ -47,7 +47,9 @@ impl DatabaseCopy<'_> {
     /// Returns how the rows of the partition `old` become rows of `new`, whose columns may be in another order.
     fn conversion(&self, old: &TableDescriptor, new: &TableDescriptor) -> Rewrite {
         let sources = new.columns.iter().map(|column| match old.place_of(&column.name) {
-            Ok(at) if !column.hidden => self.ids.source(at, old.columns[at].column_type, column.column_type),
+            Ok(at) if !column.hidden => {
+                self.ids.source(at, old.columns[at].column_type, column.column_type, &self.roles)
+            }
             _ => Source::RowId,
         });
         Rewrite { new: new.clone(), sources: sources.collect(), checks: Vec::new() }

@@ -326,7 +326,7 @@ impl DatabaseCopy<'_> {
         let stored = self.stored(old)?;
         let (mut new, mut sources) = (TableDescriptor::clone(&stored), Vec::new());
         for (at, column) in stored.columns.iter().enumerate() {
-            let source = self.ids.source(at, old.columns[at].column_type, column.column_type);
+            let source = self.ids.source(at, old.columns[at].column_type, column.column_type, &self.roles);
             new.columns[at].missing = missing_value(column, column, &source)?;
             sources.push(source);
         }

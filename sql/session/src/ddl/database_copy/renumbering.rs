@@ -4,6 +4,7 @@
 //! the old order. Oids within stored values of user-defined types are renumbered too.
 
 use std::{
+    cell::Cell,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -11,12 +12,13 @@ use std::{
 use catalog::{
     CatalogSnapshot, ObjectDescriptor, SequenceDescriptor, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
-    error::{SqlError, SqlResult},
+    error::{SqlError, SqlResult, SqlState},
     protection::Protection,
     types::{ColumnType, Datum, PgType},
 };
 use pg::{ObjectKind, oids};
 
+use super::roles::RoleMapping;
 use crate::{ddl::rewrite::Source, gateway::Gateway};
 
 /// Maps each object id of the original database to the id of its copy.
@@ -142,18 +144,33 @@ impl Renumbering {
     }
 
     /// Returns how to copy the column at position `at`: unchanged, or with the oids in its values renumbered.
-    pub fn source(self: &Arc<Self>, at: usize, from: ColumnType, to: ColumnType) -> Source {
+    /// The conversion fails with 42704 for a `regrole` whose role this cluster lacks.
+    pub fn source(self: &Arc<Self>, at: usize, from: ColumnType, to: ColumnType, roles: &RoleMapping<'_>) -> Source {
         if from == to && !from.pg_type.is_named() {
             return Source::Column(at);
         }
-        let renumbering = Arc::clone(self);
+        let (renumbering, roles) = (Arc::clone(self), roles.changed());
         let mapped = move |value: &Datum| match value {
             Datum::Oid(oid) => Ok(Datum::Oid(renumbering.oid(*oid))),
             Datum::Other(bytes) => {
-                let mut bytes = bytes.to_vec();
-                pg::embedded_oids::renumber(to.pg_type.oid(), &mut bytes, &|oid| renumbering.oid(oid)).ok_or_else(
-                    || SqlError::unsupported(format!("a copy of a database with values of type {}", to.sql_name())),
-                )?;
+                let (mut bytes, missing) = (bytes.to_vec(), Cell::new(None));
+                // The oids of roles lie below those of all other objects of users.
+                let new_oid = |oid: u32| match roles.get(&oid) {
+                    Some((_, Some(new))) => *new,
+                    Some((name, None)) => {
+                        missing.set(Some(name.clone()));
+                        oid
+                    }
+                    None => renumbering.oid(oid),
+                };
+                pg::embedded_oids::renumber(to.pg_type.oid(), &mut bytes, &new_oid).ok_or_else(|| {
+                    SqlError::unsupported(format!("a copy of a database with values of type {}", to.sql_name()))
+                })?;
+                if let Some(name) = missing.take() {
+                    let message =
+                        format!("role \"{name}\", which a stored value names, does not exist: create it first");
+                    return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+                }
                 Ok(Datum::Other(bytes.into()))
             }
             other => Ok(other.clone()),

@@ -39,6 +39,12 @@ impl<'a> RoleMapping<'a> {
         all.filter(|oid| self.existing(*oid).is_none() && is_needed(*oid)).collect()
     }
 
+    /// Returns the original's roles that have another oid or none in this cluster, each with its name and that oid.
+    pub fn changed(&self) -> BTreeMap<u32, (String, Option<u32>)> {
+        let changed = self.original.all.iter().filter(|role| self.existing(role.oid) != Some(role.oid));
+        changed.map(|role| (role.oid, (role.name.clone(), self.existing(role.oid)))).collect()
+    }
+
     /// Creates the original's roles with these oids, as part of the schema change `pending`.
     pub async fn create(&mut self, client: &kv::Client, pending: &mut PendingDdl, missing: Vec<u32>) -> SqlResult<()> {
         for original in missing {
