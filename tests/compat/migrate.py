@@ -40,6 +40,9 @@ INSERT INTO parent VALUES (1, -1); INSERT INTO child VALUES (2, -2);
 ALTER TABLE parent ADD CONSTRAINT positive CHECK (n > 0) NOT VALID; COMMENT ON CONSTRAINT positive ON parent IS 'new rows';
 CREATE TABLE events (id int PRIMARY KEY, at timestamptz DEFAULT now()) PARTITION BY RANGE (id);
 CREATE TABLE early PARTITION OF events FOR VALUES FROM (0) TO (100); CREATE TABLE late PARTITION OF events DEFAULT;
+CREATE TYPE letter AS ENUM ('a', 'b', 'c', 'd', 'e', 'f', 'g', 'h'); CREATE TABLE hashed (k letter PRIMARY KEY) PARTITION BY HASH (k);
+CREATE TABLE hashed_0 PARTITION OF hashed FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+CREATE TABLE hashed_1 PARTITION OF hashed FOR VALUES WITH (MODULUS 2, REMAINDER 1); INSERT INTO hashed SELECT unnest(enum_range(NULL::letter));
 CREATE TABLE log (id serial PRIMARY KEY, event int);
 CREATE FUNCTION logged() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.log (event) VALUES (NEW.id); RETURN NULL; END';
 CREATE TRIGGER logged AFTER INSERT ON events FOR EACH ROW EXECUTE FUNCTION logged(); ALTER TABLE events ENABLE ALWAYS TRIGGER logged;
@@ -47,15 +50,18 @@ INSERT INTO events VALUES (1), (200);
 CREATE FUNCTION total() RETURNS bigint BEGIN ATOMIC SELECT 1; SELECT CASE WHEN true THEN count(*) END FROM events; END;
 CREATE MATERIALIZED VIEW inner_view AS SELECT count(*) FROM keyless; CREATE MATERIALIZED VIEW a_view AS TABLE inner_view;
 SELECT lo_from_bytea(4711, convert_to(repeat('photo', 300000), 'UTF8')); GRANT SELECT ON LARGE OBJECT 4711 TO objects_reader;
-GRANT SELECT ON keyless TO objects_reader;
+GRANT SELECT ON keyless TO objects_reader; REVOKE UPDATE ON LARGE OBJECT 4711 FROM postgres;
+SET DateStyle = German; CREATE MATERIALIZED VIEW days AS SELECT d::text FROM "My Schema"."a;b" WHERE id = 1;
 """
 OBJECT_WRITES = """
 UPDATE keyless SET n = n + 1; UPDATE deferred SET id = 3 - id; UPDATE child SET n = 2; DELETE FROM cache; INSERT INTO cache VALUES (2);
 INSERT INTO events VALUES (2), (201); UPDATE events SET id = 300 WHERE id = 1; UPDATE whole SET t = 'b'; SELECT lo_put(4711, 0, 'P');
-INSERT INTO "My Schema"."a;b" (d) VALUES ('2026-03-04');
+INSERT INTO "My Schema"."a;b" (d) VALUES ('2026-03-04'); ALTER ROLE objects_reader CREATEDB;
 """
 OBJECT_QUERIES = [
     "TABLE a_view",
+    "TABLE hashed",
+    "TABLE days",
     "SELECT md5(lo_get(oid)), lomacl FROM pg_largeobject_metadata",
     "SELECT tgrelid::regclass::text, tgname, tgenabled FROM pg_trigger WHERE NOT tgisinternal ORDER BY 1",
     "SELECT conrelid::regclass::text, convalidated, obj_description(oid) FROM pg_constraint WHERE conname = 'positive' ORDER BY 1",
@@ -123,6 +129,8 @@ class Migration:
     def check_result(self):
         names = "SELECT oid::regclass FROM pg_class WHERE relkind = '{}' AND relnamespace::regnamespace::text !~ '^(pg_|information_schema)'"
         tables, sequences = (self.source(names.format(kind)).splitlines() for kind in "rS")
+        # The rows of these partitions depend on oids.
+        tables = [name for name in tables if not name.startswith("hashed_")]
         self.check_same(f"{len(tables)} tables are equal", [f"SET TimeZone = UTC; SELECT * FROM ONLY {name}" for name in tables])
         self.check_same(f"{len(sequences)} sequences are equal", [f"SELECT last_value, is_called FROM {name}" for name in sequences])
         self.check_source_is_clean()
@@ -175,11 +183,20 @@ def objects(migration, _):
     migration.checks.holds("the report leaves nothing behind", "objects" not in left and "migrate" not in left)
     migration.run("the cluster catches up", [], True, "has caught up")
     migration.source(OBJECT_WRITES)
-    migration.run("the cut-over completes", ["--cut-over"], True, "tables are equal")
+    for write in ["lo_put(4711, 1, float8send(random()))", "nextval('log_id_seq')"]:
+        with migration.load([f"SELECT {write}"], "--rate", "200", "-c", "1"), migration.started("--cut-over") as process:
+            wait_for("the command waits", PATIENCE_SECONDS, lambda: migration.log.read_text().count("following:") > 4 or process.poll() is not None)
+            migration.checks.holds(f"{write} holds the cut-over back", process.poll() is None)
+    migration.run("the cut-over completes", ["--cut-over"], True, "tables are equal", "objects_reader NOLOGIN CREATEDB")
     migration.check_result()
     migration.check_same("the other objects are equal", OBJECT_QUERIES)
     migration.run("another run changes nothing", ["--cut-over"], True, "is complete")
     migration.run("a complete migration cannot be restarted", ["--restart"], False, "passed its cut-over")
+    # This is the state after a kill just before the end.
+    state = migration.target("SHOW flaredb_migrate.state").replace("complete", "verified")
+    migration.target(f"ALTER DATABASE objects SET flaredb_migrate.state = '{state}'")
+    migration.source("INSERT INTO keyless VALUES (9)")
+    migration.run("a write after an interrupted cut-over is noticed", ["--cut-over"], False, "was written after")
 
 
 def mistakes(migration):
@@ -207,7 +224,7 @@ def failures(migration, options):
     migration.source("""
         CREATE TABLE account (id int PRIMARY KEY, balance numeric); INSERT INTO account SELECT n, 0 FROM generate_series(1, 2000) n;
         CREATE TABLE entry (id serial PRIMARY KEY, account int REFERENCES account, amount int); INSERT INTO entry (account) VALUES (1);
-        CREATE TABLE trail (account int)""")
+        CREATE TABLE trail (account int); ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC""")
     mistakes(migration)
     script = """\\set a random(1, 2000)
         BEGIN; UPDATE account SET balance = balance + 1 WHERE id = :a; INSERT INTO entry (account, amount) VALUES (:a, 1);
@@ -236,6 +253,7 @@ def failures(migration, options):
     for line in ["Cutting over", "Cutting over", "tables are equal", "tables are equal", ""]:
         killed_after(line, "--cut-over")
     migration.run("the migration completes after the kills", ["--cut-over"], True, "is complete")
+    migration.check_same("--restart grants nothing", ["SELECT relacl FROM pg_class WHERE relname = 'trail'", "SELECT defaclacl FROM pg_default_acl"])
     migration.check_result()
 
 

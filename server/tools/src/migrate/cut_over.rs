@@ -1,14 +1,15 @@
 //! The cut-over: copies what the subscription does not carry, and compares all tables.
 //!
 //! It takes no lock at the source, so it cannot stop a late write. It notices one instead: with the subscription
-//! disabled, every change of a published table stays in the slot. The other tables are read once more at the end.
+//! disabled, every change of a published table stays in the slot. Everything else is read once more at the end.
 
 use std::pin::pin;
 
 use anyhow::{Context, bail};
 use futures::{SinkExt, TryStreamExt};
 use postgres_protocol::escape::escape_literal;
-use tokio_postgres::error::SqlState;
+use sha2::{Digest, Sha256};
+use tokio_postgres::{Client, error::SqlState};
 
 use super::{
     comparison::{self, Checksum, ChecksumBuilder},
@@ -25,11 +26,16 @@ const LARGE_OBJECTS: &str = "
     SELECT m.oid, concat_ws('; ',
         format('SELECT lo_create(%s); ALTER LARGE OBJECT %1$s OWNER TO %s', m.oid, lomowner::regrole),
         format('COMMENT ON LARGE OBJECT %s IS ', m.oid) || quote_literal(obj_description(m.oid, 'pg_largeobject')),
+        CASE WHEN lomacl IS NOT NULL THEN format('REVOKE ALL ON LARGE OBJECT %s FROM %s', m.oid, lomowner::regrole) END,
         (SELECT string_agg(format('GRANT %s ON LARGE OBJECT %s TO %s%s', privilege_type, m.oid,
                                   CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END,
                                   CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END), '; ')
-         FROM aclexplode(lomacl) WHERE grantee <> lomowner))
+         FROM aclexplode(lomacl)))
     FROM pg_largeobject_metadata m WHERE m.oid > $1 ORDER BY m.oid LIMIT 1000";
+
+/// Selects the last value of each permanent sequence.
+const SEQUENCE_VALUES: &str = "SELECT format('%I.%I %s', schemaname, sequencename, last_value)
+                               FROM pg_sequences WHERE schemaname !~ '^pg_' ORDER BY 1";
 
 /// Returns whether a transaction of the source's database has written something and not ended yet.
 pub(super) async fn has_open_writers(source: &Source) -> anyhow::Result<bool> {
@@ -57,11 +63,13 @@ pub(super) async fn run(
     }
     println!("Cutting over: copying the rest, and comparing {} tables.", all.len());
     let (published, others): (Vec<&Table>, Vec<&Table>) = all.iter().partition(|table| table.obstacle.is_none());
-    let mut copies = Vec::new();
+    let (sequences, mut copies) = (texts(&source.client, SEQUENCE_VALUES).await?, Vec::new());
     for table in &others {
         copies.push(copy_table(source, target, table).await.with_context(|| format!("copying {}", table.name))?);
     }
-    copy_large_objects(source, target).await.context("copying the large objects")?;
+    target.client.batch_execute("SELECT count(lo_unlink(oid)) FROM pg_largeobject_metadata").await?;
+    let large_objects =
+        read_large_objects(&source.client, Some(&target.client)).await.context("copying the large objects")?;
     refresh_materialized_views(source, target).await?;
     let (mut rows, mut differences) = (0, Vec::new());
     for table in published.into_iter().chain(others.iter().copied()) {
@@ -78,7 +86,10 @@ pub(super) async fn run(
         }
     }
     copy_sequences(source, target).await?;
-    if was_written(source, subscription).await? {
+    if read_large_objects(&source.client, None).await? != large_objects
+        || texts(&source.client, SEQUENCE_VALUES).await? != sequences
+        || was_written(source, subscription).await?
+    {
         return Ok(false);
     }
     if !differences.is_empty() {
@@ -92,16 +103,30 @@ pub(super) async fn run(
     Ok(true)
 }
 
+/// Returns whether the tables and large objects of both sides are equal, and if so copies the sequences again.
+pub(super) async fn verify_again(source: &Source, target: &Target) -> anyhow::Result<bool> {
+    for table in tables::to_move(source, target, true).await? {
+        let (theirs, ours) = comparison::checksums(source, target, &table).await?;
+        if theirs != ours {
+            return Ok(false);
+        }
+    }
+    if read_large_objects(&source.client, None).await? != read_large_objects(&target.client, None).await? {
+        return Ok(false);
+    }
+    copy_sequences(source, target).await.map(|()| true)
+}
+
 /// Replaces the rows of a table in the target, in one transaction. Returns the checksum of what the source has sent.
 async fn copy_table(source: &Source, target: &Target, table: &Table) -> anyhow::Result<Checksum> {
-    let (name, columns) = (table.name.quoted(), &table.written_columns);
+    let (name, from, columns) = (table.name.quoted(), table.reference(), &table.written_columns);
     let list = if columns.is_empty() { String::new() } else { format!("({columns})") };
     target.client.batch_execute("BEGIN").await?;
     let mut checksum = ChecksumBuilder::default();
     let copy = async {
         // TRUNCATE is refused for a table that a foreign key references.
-        target.client.batch_execute(&format!("DELETE FROM ONLY {name}")).await?;
-        let mut input = pin!(source.client.copy_out(&format!("COPY {name} {list} TO STDOUT")).await?);
+        target.client.batch_execute(&format!("DELETE FROM {from}")).await?;
+        let mut input = pin!(source.client.copy_out(&format!("COPY (SELECT {columns} FROM {from}) TO STDOUT")).await?);
         let mut output = pin!(target.client.copy_in(&format!("COPY {name} {list} FROM STDIN")).await?);
         while let Some(data) = input.try_next().await? {
             checksum.update(&data);
@@ -116,25 +141,30 @@ async fn copy_table(source: &Source, target: &Target, table: &Table) -> anyhow::
     Ok(checksum.finish())
 }
 
-/// Replaces the target's large objects.
-async fn copy_large_objects(source: &Source, target: &Target) -> anyhow::Result<()> {
-    target.client.batch_execute("SELECT count(lo_unlink(oid)) FROM pg_largeobject_metadata").await?;
-    let read = source.client.prepare("SELECT lo_get($1, $2, $3)").await?;
-    let write = target.client.prepare("SELECT lo_put($1, $2, $3)").await?;
-    let mut oid = 0_u32;
+/// Returns a hash of the oids and contents of a database's large objects. Also creates them in `copy_to`, if given.
+async fn read_large_objects(client: &Client, copy_to: Option<&Client>) -> anyhow::Result<Vec<u8>> {
+    let read = client.prepare("SELECT lo_get($1, $2, $3)").await?;
+    let output = match copy_to {
+        Some(target) => Some((target, target.prepare("SELECT lo_put($1, $2, $3)").await?)),
+        None => None,
+    };
+    let (mut oid, mut hash) = (0_u32, Sha256::new());
     loop {
-        let rows = source.client.query(LARGE_OBJECTS, &[&oid]).await?;
+        let rows = client.query(LARGE_OBJECTS, &[&oid]).await?;
         if rows.is_empty() {
-            return Ok(());
+            return Ok(hash.finalize()[..].to_vec());
         }
         for row in rows {
             oid = row.try_get(0)?;
-            target.client.batch_execute(row.try_get(1)?).await?;
+            if let Some(target) = copy_to {
+                target.batch_execute(row.try_get(1)?).await?;
+            }
             for offset in (0_i64..).step_by(CHUNK_BYTES as usize) {
-                let chunk: Vec<u8> =
-                    source.client.query_one(&read, &[&oid, &offset, &CHUNK_BYTES]).await?.try_get(0)?;
-                if !chunk.is_empty() {
-                    target.client.execute(&write, &[&oid, &offset, &chunk]).await?;
+                let chunk: Vec<u8> = client.query_one(&read, &[&oid, &offset, &CHUNK_BYTES]).await?.try_get(0)?;
+                hash.update(format!("{oid} {} ", chunk.len()));
+                hash.update(&chunk);
+                if let Some((target, write)) = output.as_ref().filter(|_| !chunk.is_empty()) {
+                    target.execute(write, &[&oid, &offset, &chunk]).await?;
                 }
                 if chunk.len() < CHUNK_BYTES as usize {
                     break;
@@ -146,20 +176,23 @@ async fn copy_large_objects(source: &Source, target: &Target) -> anyhow::Result<
 
 /// Fills the materialized views that have rows at the source.
 async fn refresh_materialized_views(source: &Source, target: &Target) -> anyhow::Result<()> {
-    /// A view's query runs with the settings of the application's sessions.
-    const REFRESH: &str =
-        "SET LOCAL search_path TO DEFAULT; SET LOCAL TimeZone TO DEFAULT; SET LOCAL row_security = on;
-                           REFRESH MATERIALIZED VIEW";
+    /// A view's query runs with the settings that a new session of the source has.
+    const SETTINGS: &str = "
+        SELECT format('SELECT pg_catalog.set_config(%L, %L, true);', name, reset_val) FROM pg_settings
+        WHERE name IN ('search_path', 'TimeZone', 'DateStyle', 'IntervalStyle', 'extra_float_digits', 'bytea_output',
+                       'default_text_search_config')";
+    let settings = texts(&source.client, SETTINGS).await?.concat();
+    let refresh = format!("{settings} SET LOCAL row_security = on; REFRESH MATERIALIZED VIEW");
     let mut waiting = tables::shared_relations(source, target, "c.relkind = 'm' AND c.relispopulated").await?;
     for view in &waiting {
-        target.client.batch_execute(&format!("{REFRESH} {} WITH NO DATA", view.quoted())).await?;
+        target.client.batch_execute(&format!("{refresh} {} WITH NO DATA", view.quoted())).await?;
     }
     // A view that reads an empty one fails, and waits for the next round. That finds the order even where a function
     // hides the dependency.
     while !waiting.is_empty() {
         let count = waiting.len();
         for view in std::mem::take(&mut waiting) {
-            match target.client.batch_execute(&format!("{REFRESH} {}", view.quoted())).await {
+            match target.client.batch_execute(&format!("{refresh} {}", view.quoted())).await {
                 Err(error) if error.code() == Some(&SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE) => waiting.push(view),
                 outcome => outcome.with_context(|| format!("refreshing {view}"))?,
             }

@@ -2,13 +2,15 @@
 //!
 //! The roles and the schema are really created, in a scratch database and in a transaction that is rolled back.
 
+use std::collections::BTreeSet;
+
 use anyhow::ensure;
 use indicatif::HumanBytes;
 
 use super::{
     dump::Dump,
-    schema::{self, Answers, Passwords, Postponed},
-    servers::{Cluster, Locale, Source, digest, texts},
+    schema::{self, Diagnostics, PasswordTransfer, PostDataObjects},
+    servers::{Cluster, Locale, Source, Target, digest, texts},
     state::{NAME_PREFIX, State},
     tables::{self, IS_USER_RELATION, Table},
 };
@@ -51,38 +53,62 @@ const REMARKS: &str = "
     UNION ALL SELECT format('Text is converted from %s to UTF8.', current_setting('server_encoding'))
         WHERE current_setting('server_encoding') <> 'UTF8'";
 
+/// Selects a description of each role, with its attributes and the roles that it is a member of.
+const ROLE_SUMMARIES: &str = r#"
+    SELECT concat_ws(' ', quote_ident(rolname), CASE WHEN rolcanlogin THEN 'LOGIN' ELSE 'NOLOGIN' END,
+        CASE WHEN rolsuper THEN 'SUPERUSER' END, CASE WHEN NOT rolinherit THEN 'NOINHERIT' END,
+        CASE WHEN rolcreaterole THEN 'CREATEROLE' END, CASE WHEN rolcreatedb THEN 'CREATEDB' END,
+        CASE WHEN rolreplication THEN 'REPLICATION' END, CASE WHEN rolbypassrls THEN 'BYPASSRLS' END,
+        'VALID UNTIL ' || quote_literal(rolvaliduntil),
+        (SELECT 'IN ROLE ' || string_agg(quote_ident(g.rolname), ', ' ORDER BY g.rolname COLLATE "C") FROM pg_roles g
+         WHERE g.oid IN (SELECT roleid FROM pg_auth_members WHERE member = r.oid)))
+    FROM pg_roles r WHERE rolname !~ '^pg_' ORDER BY rolname"#;
+
+/// Prints the source's roles that the cluster lacks or has in another form. They are not changed, because other
+/// databases share them, and because NOLOGIN at the source may only serve to stop the writes.
+pub(super) async fn print_different_roles(source: &Source, target: &Target) -> anyhow::Result<()> {
+    let present = BTreeSet::from_iter(texts(&target.client, ROLE_SUMMARIES).await?);
+    let mut different = texts(&source.client, ROLE_SUMMARIES).await?;
+    different.retain(|role| !present.contains(role));
+    if !different.is_empty() {
+        println!("Warning: these roles are missing or different in the cluster. The source has:");
+        println!("  {}", different.join("\n  "));
+    }
+    Ok(())
+}
+
 /// What a migration would meet.
 pub(super) struct Report {
     /// The size of the source, in words.
     extent: String,
     /// What the user must mend before the migration can begin.
     problems: Vec<String>,
-    answers: Answers,
+    diagnostics: Diagnostics,
     /// What the user should know.
     remarks: Vec<String>,
 }
 
 /// Tries the schema in a scratch database.
-async fn try_schema(source: &Source, cluster: &Cluster, dump: &Dump, locale: &Locale) -> anyhow::Result<Answers> {
+async fn try_schema(source: &Source, cluster: &Cluster, dump: &Dump, locale: &Locale) -> anyhow::Result<Diagnostics> {
     let name = format!("{NAME_PREFIX}trial_{}", digest(&cluster.database));
     let drop_scratch = format!("DROP DATABASE IF EXISTS {name} WITH (FORCE)");
     cluster.client.batch_execute(&drop_scratch).await?;
     let trial = async {
         let scratch = cluster.create(&name, locale).await?;
         scratch.client.batch_execute("BEGIN").await?;
-        let mut answers = schema::attempt(&scratch, &schema::statements(source, &scratch, dump).await?).await?;
+        let mut diagnostics = schema::attempt(&scratch, &schema::statements(source, &scratch, dump).await?).await?;
         // After a refusal, rehearsing the cut-over would only repeat it.
-        if answers.refusals.is_empty() {
-            let Postponed { removals, additions } = schema::postponed(source).await?;
-            answers.refusals = schema::attempt(&scratch, &[removals, additions].concat()).await?.refusals;
+        if diagnostics.refusals.is_empty() {
+            let PostDataObjects { removals, additions } = schema::postponed(source).await?;
+            diagnostics.refusals = schema::attempt(&scratch, &[removals, additions].concat()).await?.refusals;
         }
         scratch.client.batch_execute("ROLLBACK").await?;
-        anyhow::Ok(answers)
+        anyhow::Ok(diagnostics)
     };
-    let (answers, removal) = (trial.await, cluster.client.batch_execute(&drop_scratch).await);
-    let answers = answers?;
+    let (diagnostics, removal) = (trial.await, cluster.client.batch_execute(&drop_scratch).await);
+    let diagnostics = diagnostics?;
     removal?;
-    Ok(answers)
+    Ok(diagnostics)
 }
 
 async fn source_problems(source: &Source, all: &[Table]) -> anyhow::Result<Vec<String>> {
@@ -105,10 +131,12 @@ async fn remarks(source: &Source, cluster: &Cluster, all: &[Table]) -> anyhow::R
     }));
     let query = REMARKS.replace("{USER}", IS_USER_RELATION).replace("{PREFIX}", NAME_PREFIX);
     remarks.extend(texts(&source.client, &query).await?);
-    let passwords = match Passwords::between(source, &cluster.client).await? {
-        Passwords::Copied => None,
-        Passwords::Unreadable => Some("only a superuser of the source can read them"),
-        Passwords::Unused => Some("the cluster has none yet. To have them copied, give its role postgres one first"),
+    let passwords = match PasswordTransfer::between(source, &cluster.client).await? {
+        PasswordTransfer::Copied => None,
+        PasswordTransfer::Unreadable => Some("only a superuser of the source can read them"),
+        PasswordTransfer::Unused => {
+            Some("the cluster has none yet. To have them copied, give its role postgres one first")
+        }
     };
     remarks.extend(passwords.map(|reason| format!("Roles are created without passwords, because {reason}.")));
     Ok(remarks)
@@ -132,13 +160,13 @@ pub(super) async fn make(source: &Source, cluster: &Cluster, dump: &Dump) -> any
     }
     let (version, size) = (source.major_version, HumanBytes(all.iter().map(|table| table.bytes).sum()));
     let extent = format!("\"{}\" on PostgreSQL {version} has {} tables with {size}.", source.database, all.len());
-    Ok(Report { extent, problems, answers: try_schema(source, cluster, dump, &locale).await?, remarks })
+    Ok(Report { extent, problems, diagnostics: try_schema(source, cluster, dump, &locale).await?, remarks })
 }
 
 impl Report {
     /// Prints the report. Fails if the migration cannot begin; with `may_skip`, refused statements do not stop it.
     pub fn conclude(self, may_skip: bool) -> anyhow::Result<()> {
-        let Report { extent, problems, answers: Answers { refusals, notices }, remarks } = self;
+        let Report { extent, problems, diagnostics: Diagnostics { refusals, notices }, remarks } = self;
         println!("The database {extent}");
         for (heading, entries) in [
             ("These must be mended first", &problems),

@@ -12,6 +12,7 @@
 //! The original's user-defined types are never loaded, because the ids in a backup may mean other objects in this
 //! cluster. Its rows are decoded with the copy's types, which have the same binary formats.
 
+mod hash_partitions;
 mod records;
 mod renumbering;
 mod roles;
@@ -54,7 +55,7 @@ use crate::{backend::Backend, gateway::Gateway};
 
 /// Where the original of a copy is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OriginalKind {
+pub enum SourceKind {
     /// It is a database of this cluster, which no session may be using.
     Template,
     /// It is in a backup, possibly of another cluster.
@@ -63,13 +64,13 @@ pub enum OriginalKind {
 
 /// The database to copy.
 #[derive(Clone, Copy)]
-pub struct Original<'a> {
+pub struct SourceDatabase<'a> {
     /// The catalog of all databases of its cluster.
     pub all: &'a CatalogSnapshot,
     /// The database, as that catalog has it.
     pub database: &'a Database,
     /// Whether it is a template or in a backup.
-    pub kind: OriginalKind,
+    pub kind: SourceKind,
 }
 
 /// A record of the system tables that belongs to the database. Each variant names the owner of the record's copy.
@@ -94,7 +95,7 @@ struct DatabaseCopy<'a> {
     /// The transaction that commits the new database.
     txn: &'a Txn,
     pending: &'a mut PendingDdl,
-    original: Original<'a>,
+    original: SourceDatabase<'a>,
     new: &'a Database,
     /// The original's catalog.
     old: CatalogSnapshot,
@@ -111,7 +112,7 @@ struct DatabaseCopy<'a> {
 pub async fn copy(
     (gateway, backend, txn): (&Gateway, &Backend, &Txn),
     pending: &mut PendingDdl,
-    (original, records): (Original<'_>, &mut dyn RecordSource),
+    (original, records): (SourceDatabase<'_>, &mut dyn RecordSource),
     new: &Database,
 ) -> SqlResult<Vec<String>> {
     let (mut old, mut copy) = (original.all.of_database(original.database.id), pending.catalog.of_database(new.id));
@@ -124,7 +125,7 @@ pub async fn copy(
     let roles = RoleMapping::new(original.all.roles(), pending.catalog.roles());
     let mut job = DatabaseCopy { gateway, backend, txn, pending, original, new, old, copy, ids, roles };
     job.copy_protections().await?;
-    if original.kind == OriginalKind::Backup {
+    if original.kind == SourceKind::Backup {
         job.copy_properties();
     }
     job.copy_definitions();
@@ -150,12 +151,12 @@ impl DatabaseCopy<'_> {
 
     /// Copies owners, privileges and policies.
     async fn copy_protections(&mut self) -> SqlResult<()> {
-        let Original { all, database, kind } = self.original;
+        let SourceDatabase { all, database, kind } = self.original;
         let (own, of_database) = (Securable::database(self.new), all.protection(&Securable::database(database)));
         // A template passes on only its default privileges, which are stored with the database's own ACL.
         let of_database = match kind {
-            OriginalKind::Backup => Protection::clone(&of_database),
-            OriginalKind::Template => Protection {
+            SourceKind::Backup => Protection::clone(&of_database),
+            SourceKind::Template => Protection {
                 defaults: of_database.defaults.clone(),
                 ..Protection::clone(&self.pending.catalog.protection(&own))
             },
@@ -177,7 +178,7 @@ impl DatabaseCopy<'_> {
 
     /// Copies the database's locale, comment, connection limit and settings.
     fn copy_properties(&mut self) {
-        let (Original { all, database, .. }, new) = (self.original, self.new.id);
+        let (SourceDatabase { all, database, .. }, new) = (self.original, self.new.id);
         if let (Some(old), Some(created)) = (all.object(database.id), self.pending.catalog.object(new).cloned()) {
             let statements = old.statements.clone();
             self.pending.put_object(Arc::new(ObjectDescriptor { statements, ..ObjectDescriptor::clone(&created) }));
@@ -243,9 +244,10 @@ impl DatabaseCopy<'_> {
         all
     }
 
-    /// Copies all keys and values of the database, in one pass over `source`.
+    /// Copies all keys and values of the database, in one pass over `source` unless rows change their partition.
     async fn copy_records(&mut self, source: &mut dyn RecordSource) -> SqlResult<()> {
-        let (system, tables) = (self.system_records(), self.tables());
+        let (system, mut tables, rehashed) = (self.system_records(), self.tables(), self.rehashed_partitions()?);
+        tables.retain(|table| rehashed.iter().flatten().all(|partition| partition.id != table.id));
         let large_objects = store::rows_of(large_object::storage_id(self.original.database.id));
         let mut ranges = Vec::from_iter(system.keys().map(single_key));
         ranges.extend(tables.iter().map(|table| table.rows()));
@@ -262,19 +264,25 @@ impl DatabaseCopy<'_> {
                 }
             }
         }
+        let mut copies = Vec::new();
         for table in tables {
-            let new = self.copy_table(&table, &mut cursor).await?;
-            // A sample consists of stored rows, so it is drawn again from the copy's.
-            if analysed_tables.contains(&new.id) {
-                let sample = self.gateway.statistics().draw_sample(&new).await?;
-                self.txn.put(statistics_key(SAMPLES, new.storage_id), sample.bytes().clone())?;
-                self.txn.make_room().await?;
-            }
+            copies.push(self.copy_table(&table, &mut cursor).await?);
         }
         while let Some(page) = cursor.next_in(&large_objects).await? {
             for (key, value) in page {
                 self.copy_large_object_record(&key, value).await?;
             }
+        }
+        drop(cursor);
+        for partitions in rehashed {
+            copies.extend(self.redistribute(&partitions, source).await?);
+        }
+        // A sample consists of stored rows, so it is drawn again from the copy's.
+        copies.retain(|new| analysed_tables.contains(&new.id));
+        for new in copies {
+            let sample = self.gateway.statistics().draw_sample(&new).await?;
+            self.txn.put(statistics_key(SAMPLES, new.storage_id), sample.bytes().clone())?;
+            self.txn.make_room().await?;
         }
         Ok(())
     }
@@ -307,29 +315,37 @@ impl DatabaseCopy<'_> {
         })
     }
 
-    /// Adds the copy of the table `old` to the schema change, and loads its rows. Returns the copy's descriptor.
-    async fn copy_table(&mut self, old: &TableDescriptor, cursor: &mut Cursor<'_>) -> SqlResult<Table> {
-        // This descriptor has the copy's types, but still the original's values for columns that were added later.
-        let stored = self.copy.by_id(self.ids.id(old.id)).cloned();
-        let stored = stored.ok_or_else(|| SqlError::internal("a copied table is missing"))?;
+    /// Returns the descriptor that decodes the rows of `old`. It has the copy's types, but still the original's values
+    /// for columns that were added later.
+    fn stored(&self, old: &TableDescriptor) -> SqlResult<Table> {
+        self.copy.by_id(self.ids.id(old.id)).cloned().ok_or_else(|| SqlError::internal("a copied table is missing"))
+    }
+
+    /// Adds the copy of the table `old` to the schema change. Returns its descriptor, and how to convert the rows.
+    fn add_table(&mut self, old: &TableDescriptor) -> SqlResult<Rewrite> {
+        let stored = self.stored(old)?;
         let (mut new, mut sources) = (TableDescriptor::clone(&stored), Vec::new());
         for (at, column) in stored.columns.iter().enumerate() {
-            let source = self.ids.source(at, old.columns[at].column_type, column.column_type);
+            let source = self.ids.source(at, old.columns[at].column_type, column.column_type, &self.roles);
             new.columns[at].missing = missing_value(column, column, &source)?;
             sources.push(source);
         }
         match (self.original.kind, old.row_id()) {
-            (OriginalKind::Template, _) => _ = self.pending.changes.expected.insert(old.id, old.version),
+            (SourceKind::Template, _) => _ = self.pending.changes.expected.insert(old.id, old.version),
             // This cluster may yet hand out the hidden row ids that another cluster has used.
-            (OriginalKind::Backup, Some(at)) => sources[at] = Source::RowId,
-            (OriginalKind::Backup, None) => {}
+            (SourceKind::Backup, Some(at)) => sources[at] = Source::RowId,
+            (SourceKind::Backup, None) => {}
         }
         let schema = database::stored(self.new.id, &new.schema);
         self.pending.unpublished.push(new.storage_id);
         self.pending.changes.put.push(Arc::new(TableDescriptor { schema, ..new.clone() }));
+        Ok(Rewrite { new, sources, checks: Vec::new() })
+    }
 
-        let (rewrite, settings) =
-            (Rewrite { new: new.clone(), sources, checks: Vec::new() }, FormatSettings::default());
+    /// Adds the copy of the table `old` to the schema change, and loads its rows. Returns the copy's descriptor.
+    async fn copy_table(&mut self, old: &TableDescriptor, cursor: &mut Cursor<'_>) -> SqlResult<Table> {
+        let (stored, rewrite) = (self.stored(old)?, self.add_table(old)?);
+        let (new, settings) = (rewrite.new.clone(), FormatSettings::default());
         let mut copier = Copier::new((self.gateway, self.backend), &stored, rewrite, settings.clone(), &settings);
         let mut writer = copier.writer(Xmin::FROZEN);
         while let Some(rows) = cursor.next_in(&old.rows()).await? {
