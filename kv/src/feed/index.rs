@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use proto::{Cf, KeyRange, Timestamp};
+use proto::{KeyRange, Timestamp};
 use raftstore::{Instant, engine::WriteOp};
 
 use super::{
@@ -61,11 +61,7 @@ impl FeedIndex {
 
     /// Logs the versions of a batch. Call it before the batch becomes visible.
     pub(crate) fn writing(&mut self, ops: &[WriteOp]) {
-        for op in ops {
-            if let WriteOp::Put(Cf::Data, key, _) = op {
-                self.versions.push(key);
-            }
-        }
+        self.versions.writing(ops);
     }
 
     /// Follows the locks of a batch. Call it after the batch has become visible.

@@ -9,7 +9,8 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use proto::Timestamp;
+use proto::{Cf, Timestamp, keyspace::PD_KEYSPACE};
+use raftstore::engine::WriteOp;
 
 use super::{FeedQuery, range_set::RangeSet, zone_map::ZoneMap};
 use crate::codec;
@@ -103,7 +104,19 @@ impl VersionLog {
         self.evict();
     }
 
-    pub(super) fn push(&mut self, version_key: &[u8]) {
+    /// Logs the versions of a batch.
+    pub(super) fn writing(&mut self, ops: &[WriteOp]) {
+        for op in ops {
+            // PD's keys have no timestamp. Their last bytes would make a chunk overlap every interval.
+            if let WriteOp::Put(Cf::Data, key, _) = op
+                && !key.starts_with(&PD_KEYSPACE.to_be_bytes())
+            {
+                self.push(key);
+            }
+        }
+    }
+
+    fn push(&mut self, version_key: &[u8]) {
         self.open.push(version_key);
         if self.open.bytes() >= self.chunk_bytes {
             let mut chunk = std::mem::take(&mut self.open);
@@ -180,6 +193,18 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn a_request_examines_only_the_chunks_of_its_interval() {
+        let mut log = VersionLog::new(1 << 16);
+        for ts in 1..1000 {
+            let keys = [codec::versioned(b"row", Timestamp(ts)), proto::keyspace::index_prefix(PD_KEYSPACE, 1, 0)];
+            log.writing(&keys.map(|key| WriteOp::Put(Cf::Data, key, Default::default())));
+        }
+        let query = FeedQuery { since: Timestamp(998), until: Timestamp(999), ..FeedQuery::default() };
+        assert!(log.full.len() > 1);
+        assert_eq!(log.hints(&query).chunks.len(), 1);
+    }
 
     proptest! {
         #[test]

@@ -32,9 +32,13 @@ use crate::{
 
 /// How often a sender without other events checks its timers and its slot.
 const TICK: Duration = Duration::from_millis(100);
-/// The time between two reads of the change feed while it has changes. Each read sends a request to every store.
+/// The least time between two reads of the change feed. Each read sends a request to every store.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(25);
-/// The time to which that interval grows while there are no changes.
+/// The interval is this many times as long as the last read took, so that a busy cluster is asked less often.
+const POLL_INTERVAL_PER_READ: u32 = 10;
+/// The longest interval while there are changes.
+const POLL_INTERVAL_BUSY: Duration = Duration::from_millis(100);
+/// The time to which the interval grows while there are no changes.
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// The number of batches by which the decoder may be ahead of the connection.
 const BATCHES_AHEAD: usize = 2;
@@ -178,7 +182,11 @@ async fn decode(mut decoder: Decoder, queue: &mpsc::Sender<SqlResult<Batch>>, cl
             return Ok(());
         }
         if is_caught_up {
-            interval = if has_changes { POLL_INTERVAL_MIN } else { POLL_INTERVAL_MAX.min(2 * interval) };
+            let read_time = clock.now().since(last_poll);
+            interval = match has_changes {
+                true => (POLL_INTERVAL_PER_READ * read_time).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_BUSY),
+                false => POLL_INTERVAL_MAX.min(2 * interval),
+            };
             clock.sleep((last_poll + interval).since(clock.now())).await;
             (last_poll, has_changes) = (clock.now(), false);
         } else {
