@@ -110,6 +110,7 @@ pub(super) async fn run(
     let mut follower = Follower::new(source, target, state, pg_dump);
     follower.check_schema().await?;
     let tables = tables::to_move(source, target, options.skip_refused).await?;
+    tables::check_sequences(source, target, options.skip_refused).await?;
     follower.subscription.start(&tables, &source.connection_for_nodes(options.nodes_from.as_deref())?).await?;
     follower.catch_up(&tables).await?;
     if !policy.is_requested.load(Ordering::Relaxed) {

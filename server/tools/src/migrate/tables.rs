@@ -134,3 +134,14 @@ pub(super) async fn to_move(source: &Source, target: &Target, may_skip: bool) ->
     }
     Ok(tables)
 }
+
+/// Fails if the target lacks a sequence of the source, unless `may_skip` is set. If it has that sequence under another
+/// name, it would repeat values after the cut-over.
+pub(super) async fn check_sequences(source: &Source, target: &Target, may_skip: bool) -> anyhow::Result<()> {
+    let present = relations(&target.client, "c.relkind = 'S'").await?;
+    for name in relations(&source.client, "c.relkind = 'S'").await?.difference(&present) {
+        ensure!(may_skip, "the cluster lacks the sequence {name}: create it, or leave it out with --skip-refused");
+        println!("The sequence {name} is left out, because the cluster lacks it.");
+    }
+    Ok(())
+}
