@@ -216,6 +216,18 @@ def refresh(pair):
     pair.expect("SELECT srrelid::regclass::text, srsubstate FROM pg_subscription_rel", [("b", "r")])
 
 
+@case
+def object_names(pair):
+    pair.both("""CREATE DOMAIN relation AS regclass; CREATE TYPE owned AS (what regclass, who regrole);
+        CREATE TABLE t (id int PRIMARY KEY, plain regclass, domain relation, nested owned[])""")
+    values = "'t', 't', ARRAY['(t,postgres)'::owned]"
+    pair.source.execute(f"INSERT INTO t VALUES (1, {values})")
+    pair.subscribe()
+    pair.ready()
+    pair.source.execute(f"INSERT INTO t VALUES (2, {values})")
+    pair.same("t")
+
+
 @flaredb_case
 def full_identity(pair):
     pair.both("CREATE TABLE t (n numeric, i interval, j json); ALTER TABLE t REPLICA IDENTITY FULL")

@@ -29,6 +29,7 @@ pub mod gateway;
 pub mod integrity;
 pub mod keyplan;
 pub mod login;
+mod name_parser;
 pub mod notification;
 pub mod notify;
 mod plan;

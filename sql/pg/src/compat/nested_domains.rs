@@ -15,7 +15,7 @@ use rupg_types::{Range, Value};
 pub(crate) const CHECK_FUNCTION: u32 = 2290;
 
 /// Returns the types of a type's parts: the fields of a row, the elements of an array, or the bounds of a range.
-fn parts(of: u32, catalog: &Catalog) -> Vec<u32> {
+pub(crate) fn parts(of: u32, catalog: &Catalog) -> Vec<u32> {
     let of = rupg_func::base_type(of);
     let Some(row) = builtin::type_by_oid(of).filter(|_| of >= FIRST_NORMAL_OID) else { return Vec::new() };
     match catalog.relation(row.relid) {

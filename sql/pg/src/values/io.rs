@@ -74,6 +74,24 @@ pub fn fitting(oid: u32, type_mod: i32, value: Value) -> Result<Value> {
     forms::fit(oid, value, type_mod)
 }
 
+/// Returns the built-in types that a type consists of, below its domains, fields, elements and bounds. For a built-in
+/// type, that is the type itself.
+pub fn builtin_parts(oid: u32) -> Vec<u32> {
+    if oid < rupg_catalog::FIRST_NORMAL_OID {
+        return vec![oid];
+    }
+    let Some(names) = types::names_of(oid) else { return Vec::new() };
+    use_learned_for(oid);
+    let (mut next, mut found) = (vec![oid], Vec::new());
+    while let Some(part) = next.pop().map(rupg_func::base_type) {
+        match part < rupg_catalog::FIRST_NORMAL_OID {
+            true => found.push(part),
+            false => next.extend(nested_domains::parts(part, names.catalog())),
+        }
+    }
+    found
+}
+
 /// Checks the domain constraints of a value and of its nested values. Fails with 23514 if a CHECK is violated, and with
 /// 23502 if NOT NULL is.
 pub fn check_domain(oid: u32, value: &Value, facts: &SessionSnapshot) -> Result<()> {

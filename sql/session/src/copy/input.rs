@@ -1,7 +1,5 @@
 //! Parses chunks of COPY input into table rows. Pure logic, without I/O.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use catalog::{
     Table,
@@ -11,6 +9,7 @@ use catalog::{
 
 use super::{bad_format, columns_of, fields, forced, lines::Lines, tuples::Tuples};
 use crate::{
+    name_parser::NameParser,
     recode::{self, StreamDecoder},
     scalar::default,
     scalar::{Env, Scalar, TypedScalar, assignment},
@@ -57,7 +56,7 @@ pub struct Input {
     /// The fields of the current row. The allocation is reused.
     fields: Vec<Option<Bytes>>,
     /// Resolves the names in columns of `regclass` and the other OID alias types.
-    pub names: Option<(Arc<pg::AnalyzerCatalog>, pg::SessionSnapshot)>,
+    pub(crate) names: Option<(NameParser, pg::SessionSnapshot)>,
 }
 
 #[derive(Debug)]
@@ -333,9 +332,8 @@ impl Input {
             });
         }
         let of = column.column_type;
-        let parsed = match self.names.as_ref().filter(|_| of.pg_type.is_named()) {
-            Some((names, facts)) => text::checked_text(field)
-                .and_then(|name| values::datum(names.input(of.pg_type.oid(), name.as_str(), facts)?, of)),
+        let parsed = match self.names.as_ref().filter(|(names, _)| names.handles(of)) {
+            Some((names, facts)) => names.parse(field, of, facts),
             None => text::parse(field, of, &self.settings),
         };
         parsed.map_err(|error| {

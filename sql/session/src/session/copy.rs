@@ -39,6 +39,7 @@ use super::{
 };
 use crate::{
     copy::{Input, RowWriter, columns_of},
+    name_parser::NameParser,
     plan::PlanKind,
     scalar::{Env, Scalar},
     statement::{Command, CopyStatement, check_no_parameters, copy::Kind, parse_one},
@@ -303,10 +304,7 @@ impl Session {
             ),
             false => (Input::new(target.clone(), copy, &settings, now_us)?, self.sink(&target, single).await?),
         };
-        let named = table.named_types().collect::<Vec<_>>().join(" ");
-        if !named.is_empty() {
-            input.names = Some((catalog::analyzer_catalog::of(&named, &snapshot)?, self.facts()));
-        }
+        input.names = NameParser::new(&table, &snapshot)?.map(|names| (names, self.facts()));
         let sequence = |(at, stored): &(usize, Scalar)| {
             let id = table.columns[*at].sequence.unwrap_or(0);
             let sequence = snapshot.sequence(id).ok_or_else(|| SqlError::undefined_table(&id.to_string()))?;

@@ -216,10 +216,10 @@ impl<'a> Batch<'a> {
         })
     }
 
-    fn datum(&self, input: &Bytes, of: ColumnType) -> SqlResult<Datum> {
-        match of.pg_type.is_named() {
-            true => self.session.named(text::checked_text(input)?.as_str(), of.pg_type),
-            false => text::parse(input, of, &self.settings),
+    fn datum(&self, mapping: &Mapping, input: &Bytes, of: ColumnType) -> SqlResult<Datum> {
+        match mapping.name_parser.as_ref().filter(|names| names.handles(of)) {
+            Some(names) => names.parse(input, of, &self.session.shared_facts()),
+            None => text::parse(input, of, &self.settings),
         }
     }
 
@@ -231,7 +231,7 @@ impl<'a> Batch<'a> {
                 b'u' => Ok(None),
                 b'n' => Ok(Some(Datum::Null)),
                 b't' => self
-                    .datum(&data.raw_bytes(), column.column_type)
+                    .datum(mapping, &data.raw_bytes(), column.column_type)
                     .map(Some)
                     .map_err(|error| error.with_place(format!("column \"{}\"", column.name))),
                 _ => {
@@ -283,7 +283,7 @@ impl<'a> Batch<'a> {
                 ColumnDefault::Sequence(sequence) => {
                     let drawn = self.guard.block_on(Box::pin(self.session.backend.sequences.next(sequence, 1)))??;
                     let number = drawn.first().map(i64::to_string).unwrap_or_default();
-                    self.datum(&Bytes::from(number), mapping.table.columns[*at].column_type)?
+                    self.datum(mapping, &Bytes::from(number), mapping.table.columns[*at].column_type)?
                 }
             };
         }

@@ -19,7 +19,7 @@ use table::{
     write::Target,
 };
 
-use crate::subscription::stream::RemoteRelation;
+use crate::{name_parser::NameParser, subscription::stream::RemoteRelation};
 
 /// A remote table's local counterpart, as of one version of the catalog.
 pub(super) struct Mapping {
@@ -32,6 +32,8 @@ pub(super) struct Mapping {
     pub destinations: BTreeMap<u32, Arc<Destination>>,
     /// Finds the partition of a row, if `table` is partitioned.
     pub router: Option<(Arc<AnalyzerCatalog>, Mutex<PartitionRouter>)>,
+    /// Parses the values that name objects, if `table` has such columns.
+    pub name_parser: Option<NameParser>,
     /// Whether a trigger or a function can see each write, so that the writes cannot be batched.
     pub is_observed: bool,
 }
@@ -176,6 +178,7 @@ impl Mapping {
             positions,
             destinations,
             router: names.filter(|_| is_partitioned).map(|names| (names, Mutex::default())),
+            name_parser: NameParser::new(table, catalog)?,
             is_observed,
         })
     }
