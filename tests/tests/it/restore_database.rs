@@ -110,3 +110,20 @@ async fn a_database_comes_back_beside_its_original_and_in_another_cluster() {
         "2"
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn values_are_renumbered_although_their_type_keeps_its_oid() {
+    let (first, second) = (Cluster::start_ready(1).await, Cluster::start_ready(1).await);
+    let (home, away, place) = (&first.nodes()[0], &second.nodes()[0], first.dir().join("backups"));
+    rows(&open(home, "postgres").await, "CREATE DATABASE shop").await;
+    let shop = open(home, "shop").await;
+    let schema = "CREATE TYPE mood AS ENUM ('sad'); CREATE SEQUENCE gap; DROP SEQUENCE gap;
+                  CREATE TYPE pair AS (m mood, n int); CREATE TABLE t (p pair); INSERT INTO t VALUES ('(sad,1)')";
+    rows(&shop, schema).await;
+    output(home.command("backup").arg("--to").arg(&place)).unwrap();
+    // The copy's ids begin one later, and have no gap.
+    rows(&open(away, "postgres").await, "CREATE SEQUENCE shift").await;
+    restore(away, &place, "shop", "copy").unwrap();
+    let query = "SELECT concat(pg_typeof(p)::oid, p) FROM t";
+    assert_eq!(rows(&open(away, "copy").await, query).await, rows(&shop, query).await);
+}

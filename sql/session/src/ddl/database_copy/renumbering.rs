@@ -146,7 +146,8 @@ impl Renumbering {
     /// Returns how to copy the column at position `at`: unchanged, or with the oids in its values renumbered.
     /// The conversion fails with 42704 for a `regrole` whose role this cluster lacks.
     pub fn source(self: &Arc<Self>, at: usize, from: ColumnType, to: ColumnType, roles: &RoleMapping<'_>) -> Source {
-        if from == to && !from.pg_type.is_named() {
+        // In another cluster, a type may get its old oid again while its parts do not.
+        if oids::definer_of_type(from.pg_type.oid()).is_none() && !from.pg_type.is_named() {
             return Source::Column(at);
         }
         let (renumbering, roles) = (Arc::clone(self), roles.changed());
