@@ -30,10 +30,11 @@ use catalog::{
     CatalogSnapshot, TableDescriptor,
     changes::CatalogChanges,
     decoding_notes::{self, BEFORE_ALL, Definitions, FIRST_SEQUENCE, Note, RowWrite},
-    error::SqlResult,
+    error::{SqlError, SqlResult},
 };
 use kv::Txn;
 use parking_lot::Mutex;
+use pg::ObjectKind;
 
 use super::{
     history_budget::HistoryBudget,
@@ -134,20 +135,30 @@ impl ChangeRecorder {
         let mut changed = changes.map(changed_ids).unwrap_or_default();
         if !Arc::ptr_eq(&state.initial, catalog) {
             changed.extend(state.initial.publication_changes(catalog));
+            // The commit may note the initial row filter of a table, which ALTER TABLE has rewritten or dropped by now.
+            let members = state.initial.of_kind(ObjectKind::PublishedTable);
+            changed.extend(members.filter(|own| catalog.object(own.id) != Some(own)).map(|own| own.id));
         }
         (state.catalog, state.changed, state.is_noted) = (Arc::clone(catalog), changed, false);
         state.places.retain(|_, place| *place == Some(RecordPlace::History));
     }
 
     /// Notes the publications as they were at the first write of `txn`, where the newest catalog `committed` has others.
-    /// Call it just before the commit.
+    /// Call it just before the commit. Fails with 40001 if a written table's schema has changed too, because
+    /// publications list schemas by name.
     pub fn finish(&self, txn: &Txn, committed: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         let mut state = self.state.lock();
         if Arc::ptr_eq(&state.initial, committed) || state.next_sequence == FIRST_SEQUENCE {
             return Ok(());
         }
         let initial = Arc::clone(&state.initial);
-        for note in definition_notes(&initial, &initial.publication_changes(committed)) {
+        let changes = initial.publication_changes(committed);
+        let is_moved =
+            |id: &u32| initial.by_id(*id).zip(committed.by_id(*id)).is_some_and(|(a, b)| a.schema != b.schema);
+        if !changes.is_empty() && state.places.iter().any(|(id, place)| place.is_some() && is_moved(id)) {
+            return Err(SqlError::serialization("A publication and the schema of a published table have changed."));
+        }
+        for note in definition_notes(&initial, &changes) {
             state.write_note(txn, BEFORE_ALL, note)?;
         }
         let with_histories = state.places.iter().filter(|(_, place)| **place == Some(RecordPlace::History));

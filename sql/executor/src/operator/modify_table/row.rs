@@ -259,6 +259,9 @@ impl<'a> ModifyTableCall<'a, '_> {
         self.writer(table).insert(row, reserved)?;
         self.count(table, Operation::Insert, row_bytes(row))?;
         self.queue_events(table, Operation::Insert, [None, Some(row)], false)?;
+        if self.node.effects.is_observed {
+            self.check_recorded_exclusions(table)?;
+        }
         self.finish_row(Row::Stored(table, row), Operation::Insert)
     }
 
@@ -326,6 +329,9 @@ impl<'a> ModifyTableCall<'a, '_> {
             && !table.triggers(Operation::Update).after.iter().any(pg::Trigger::reads_versions);
         if !may_wait || (self.state.unfinished.is_empty() && !new.takes_keys()) {
             record_updates(self.finish_update(table, &change, new)?.as_slice())?;
+            if self.node.effects.is_observed {
+                self.check_recorded_exclusions(table)?;
+            }
             return self.finish_row(Row::Stored(table, &change.row), Operation::Update).map(|()| Outcome::Written);
         }
         let finished = self.finish_row(Row::Stored(table, &change.row), Operation::Update);
@@ -338,8 +344,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(Outcome::Written)
     }
 
-    /// Checks the rows of a published table whose order of changes is fixed, before another row gives up its excluded
-    /// range. A subscriber would stop at a conflict that only a later change removes.
+    /// Checks the rows of a published table whose order of changes is fixed, before another row or a function frees an
+    /// excluded range. A subscriber would stop at a conflict that only a later change removes.
     fn check_recorded_exclusions(&mut self, table: &ResultTable) -> SqlResult<()> {
         let is_due = table.table().has_exclusion()
             && self.state.unfinished.is_empty()
