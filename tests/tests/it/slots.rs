@@ -34,7 +34,9 @@ async fn a_slot_keeps_old_versions_through_a_restart_until_it_advances() {
     cluster.wait_ready().await;
     let client = cluster.nodes()[0].connect().await.unwrap();
     rows(&client, "CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 1)").await;
-    rows(&client, "SELECT pg_create_logical_replication_slot('kept', 'pgoutput')").await;
+    rows(&client, "BEGIN; SELECT pg_create_logical_replication_slot('kept', 'pgoutput')").await;
+    assert_eq!(rows(&client, "SELECT count(*) FROM flaredb.locks").await, "0", "a lost lock would fail the commit");
+    rows(&client, "COMMIT").await;
     let then = rows(&client, "SELECT clock_timestamp() FROM pg_sleep(0.05)").await;
     let past = format!("SELECT v FROM t AS OF SYSTEM TIME '{then}'");
     cluster.kill(0);

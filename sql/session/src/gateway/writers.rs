@@ -101,7 +101,12 @@ impl Gateway {
             // An uncommitted table may belong to any database.
             is_writer && used.pid != pid && (own.has(used.table) || !all.has(used.table))
         };
-        self.holders_ended(writes, (waiter, NO_TABLE), ask).await
+        self.holders_ended(writes, (waiter, NO_TABLE), ask).await?;
+        // A lock that a leader change has lost would fail the commit, and the repeated statement would find its own slot.
+        if let Some(waiter) = waiter {
+            waiter.give_up_rows(&[record::queue_key(NO_TABLE)]).await;
+        }
+        Ok(())
     }
 
     /// Waits until the transactions that currently lock `table` in any mode have ended. `waiter` is the caller's
