@@ -2,7 +2,7 @@
 //!
 //! | use | share of the limit | when exceeded |
 //! |---|---|---|
-//! | sorts, aggregates, joins, cursors, trigger queues | 1/4 | spill to disk |
+//! | sorts, aggregates, joins, cursors, trigger queues | 1/4, or less while the process is short of memory | spill to disk |
 //! | graphs of vector indexes, then column blocks | 1/4 | searches and scans read the row store |
 //! | row cache | 1/16, and what graphs and column blocks do not use | eviction |
 //! | keys of recent writes, while a change feed is read | 1/64 | the feed scans the tables |
@@ -36,6 +36,10 @@ const LEAST_BYTES: usize = 512 << 20;
 /// Transactions are refused more memory once the process uses 7/8 of its limit; this is the numerator. The last eighth
 /// is headroom for growth between two checks.
 const REFUSE_AT_EIGHTHS: usize = 7;
+
+/// Operators spill rather than take the process beyond this many eighths of its limit. Caches that can be dropped do not
+/// count as use. The distance to `REFUSE_AT_EIGHTHS` is left to statements that cannot spill.
+const SPILL_AT_EIGHTHS: usize = 6;
 
 /// The memory use at which pressure counts as high and as critical, in eighths of the limit. The columnar cache and the
 /// row cache are not counted as use.
@@ -137,9 +141,13 @@ impl Budget {
 
 /// Periodically checks the process's memory use, and frees caches near the limit. This is needed because serving
 /// requests from other nodes allocates memory without any such check.
+///
+/// It also lets jemalloc return the pages that have been free for some seconds. By itself jemalloc does that only during
+/// later allocations from the same arena, so an idle node would keep them for ever.
 pub async fn watch() {
     loop {
         kv::Clock::sleep(&platform::clock::SystemClock, WATCH_PAUSE).await;
+        command(c"arena.4096.decay");
         table::memory::Meter::lacks(&PROCESS, 0);
     }
 }
@@ -168,19 +176,27 @@ impl Process {
     fn services(&self) -> Vec<kv::Service> {
         self.nodes.lock().iter().filter_map(|node| node.upgrade()?.kv_service().cloned()).collect()
     }
+
+    /// Returns the resident bytes, without the caches that are dropped at the limit.
+    fn used_bytes(&self) -> usize {
+        let cached = |service: &kv::Service| service.block_bytes() + service.graph_bytes() + service.row_cache_bytes();
+        resident_bytes().saturating_sub(self.services().iter().map(cached).sum())
+    }
 }
 
 impl table::memory::Meter for Process {
     fn pressure(&self, more: usize) -> (MemoryPressure, usize) {
-        let cached = |service: &kv::Service| service.block_bytes() + service.graph_bytes() + service.row_cache_bytes();
-        let caches = self.services().iter().map(cached).sum();
-        let used = resident_bytes().saturating_sub(caches);
+        let used = self.used_bytes();
         let pressure = match used.saturating_add(more) {
             after if after >= self.eighths(PRESSURE_AT_EIGHTHS.1) => MemoryPressure::Critical,
             after if after >= self.eighths(PRESSURE_AT_EIGHTHS.0) => MemoryPressure::High,
             _ => MemoryPressure::Low,
         };
         (pressure, used)
+    }
+
+    fn operator_headroom(&self) -> isize {
+        self.eighths(SPILL_AT_EIGHTHS).cast_signed() - self.used_bytes().cast_signed()
     }
 
     #[allow(unsafe_code)]
@@ -198,7 +214,7 @@ impl table::memory::Meter for Process {
     fn lacks(&self, more: usize) -> bool {
         let Some(room) = self.eighths(REFUSE_AT_EIGHTHS).checked_sub(more) else { return true };
         let lacks_after_purge = || {
-            purge();
+            command(c"arena.4096.purge");
             resident_bytes() > room
         };
         if resident_bytes() <= room || !lacks_after_purge() {
@@ -221,11 +237,11 @@ fn thread_counter(name: &CStr) -> Option<*const u64> {
     (failed == 0).then_some(counter)
 }
 
-/// Makes jemalloc return the free pages of all arenas to the operating system.
+/// Runs a command of jemalloc that has no argument and no result. In `name`, the arena 4096 means all arenas.
 #[allow(unsafe_code)]
-fn purge() {
-    // SAFETY: the command takes and returns no value. 4096 is MALLCTL_ARENAS_ALL.
-    unsafe { tikv_jemalloc_sys::mallctl(c"arena.4096.purge".as_ptr(), null_mut(), null_mut(), null_mut(), 0) };
+fn command(name: &CStr) {
+    // SAFETY: no pointer is passed but the name.
+    unsafe { tikv_jemalloc_sys::mallctl(name.as_ptr(), null_mut(), null_mut(), null_mut(), 0) };
 }
 
 #[cfg(test)]

@@ -110,6 +110,8 @@ fn statements(look: &Scrape, server: &Server) {
     look.counter("sql_connections_refused_total", "Logins that were refused.", load(&counters.refused_connections));
     let help = "Statements that the server ran again after a conflict.";
     look.counter("sql_retries_total", help, gateway.map_or(0, |gateway| gateway.retries()));
+    let plan_bytes = gateway.map_or(0, |gateway| gateway.plan_cache_bytes());
+    look.gauge("plan_cache_bytes", "Estimated memory of the plan cache.", plan_bytes as u64);
     look.counter("sql_conflicts_total", "Statements that failed with 40001 or 40P01.", load(&counters.conflicts));
     if let Some(waits) = server.node.kv_service().map(kv::Service::lock_wait_counts) {
         let ended = [(vec!["granted"], load(&waits.granted)), (vec!["deadlock"], load(&waits.deadlocks))];

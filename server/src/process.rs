@@ -237,6 +237,7 @@ impl Server {
             self.explain_first_password();
         }
         self.node.serve_gateway(gateway.clone());
+        kv::Spawn::spawn_bulk(&self.tasks, Box::pin(gateway.evict_after_changes()));
         let listener = Arc::clone(&self.sql_listener);
         self.tasks.run("subscriptions", gateway.clone().run_subscriptions(move || listener.phase() == Phase::Serving));
         // This cannot fail: `start` runs only once, and nothing else sets the SQL port's `gateway`.
@@ -307,8 +308,8 @@ fn query_engines(settings: &NodeSettings, data_dir: &DataDir) -> anyhow::Result<
         background::runtime(session::FUNCTION_THREAD_STACK_BYTES).context("starting background threads")?;
     let bulk = background::bulk_runtime(session::THREAD_STACK_BYTES).context("starting threads for bulk work")?;
     let folder = Some(data_dir.spill()?);
-    let limits = Limits { folder, foreground: Some(bulk), background: Some(background), ..Limits::default() };
-    let space = SPACE.get_or_init(|| SpillSpace::new(settings.memory.queries(), limits.folder.clone()));
+    let limits = Limits { foreground: Some(bulk), background: Some(background) };
+    let space = SPACE.get_or_init(|| SpillSpace::new(settings.memory.queries(), folder));
     Ok((columnar::Engine::new(limits), space.clone()))
 }
 

@@ -6,21 +6,19 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::{Hash, Hasher},
-    num::NonZeroUsize,
     sync::{Arc, LazyLock},
 };
 
-use lru::LruCache;
 use parking_lot::Mutex;
 use pg::AnalyzerCatalog;
 
-use crate::{Object, Sequence, Table, error::SqlResult};
+use crate::{Object, Sequence, Table, aging_cache::AgingCache, error::SqlResult};
 
 /// The maximum number of analyser catalogs in the main cache. One takes about 100 KiB.
-const MAX_KEPT: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
+const MAX_KEPT: usize = 1024;
 /// The capacity of the separate cache for analyser catalogs that list every relation of a database. It is small,
 /// because such catalogs are large and go stale at every catalog change.
-const MAX_WIDE: NonZeroUsize = NonZeroUsize::new(32).expect("not zero");
+const MAX_WIDE: usize = 32;
 
 /// The cache key: all descriptors and options from which an `AnalyzerCatalog` is built. Descriptors are compared by
 /// pointer first, and by value only if the pointers differ.
@@ -70,9 +68,9 @@ impl CachedAnalyzerCatalog {
     }
 }
 
-type Cache = LazyLock<Mutex<LruCache<Sources, Arc<CachedAnalyzerCatalog>>>>;
-static KEPT: Cache = LazyLock::new(|| Mutex::new(LruCache::new(MAX_KEPT)));
-static WIDE: Cache = LazyLock::new(|| Mutex::new(LruCache::new(MAX_WIDE)));
+type Cache = LazyLock<Mutex<AgingCache<Sources, Arc<CachedAnalyzerCatalog>>>>;
+static KEPT: Cache = LazyLock::new(|| Mutex::new(AgingCache::new(MAX_KEPT)));
+static WIDE: Cache = LazyLock::new(|| Mutex::new(AgingCache::new(MAX_WIDE)));
 
 /// Returns the cached analyser catalog that was built from `sources`. On a miss, calls `make` and caches the result.
 pub(super) fn of(
@@ -87,4 +85,17 @@ pub(super) fn of(
     // Keep the evicted entry in a variable, so that it is freed after the cache's mutex is released.
     let _displaced = cache.lock().push(sources, Arc::clone(&kept));
     Ok(kept)
+}
+
+/// Evicts the analyser catalogs that nobody has asked for since the previous call. One that a plan holds stays, because
+/// the plan is valid only while the cache returns the same one.
+pub fn evict_unused() {
+    for cache in [&KEPT, &WIDE] {
+        let mut evicted = Vec::new();
+        let mut entries = cache.lock();
+        for (sources, entry) in entries.evict_unused() {
+            let is_held = Arc::strong_count(&entry.names) > 1;
+            evicted.extend(if is_held { entries.push(sources, entry) } else { Some((sources, entry)) });
+        }
+    }
 }

@@ -92,7 +92,9 @@ impl Catalogs {
             user_types::learn_committed(&own);
             (database, Arc::new(own))
         };
-        Catalogs { apart: all.databases().map(|database| own(database.id)).collect(), all: Arc::new(all) }
+        let apart = BTreeMap::from_iter(all.databases().map(|database| own(database.id)));
+        self.apart.keys().filter(|id| !apart.contains_key(id)).for_each(|id| user_types::mark_dropped(*id));
+        Catalogs { apart, all: Arc::new(all) }
     }
 }
 

@@ -29,6 +29,7 @@
 
 pub mod access;
 pub mod acl;
+pub mod aging_cache;
 pub mod analyzer_cache;
 pub mod analyzer_catalog;
 mod binding;

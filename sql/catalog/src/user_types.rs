@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
 };
 
 use pg::{AnalyzerCatalog, ObjectKind, types::TypeSet};
@@ -13,7 +13,10 @@ use crate::{
     object::Object,
     types::{
         PgType, TypeRow,
-        cache::{DatabaseTypes, ENTRIES, Entry, RowType, SESSION, SessionTypes, Version, of_database, read_visible},
+        cache::{
+            DATABASES, DatabaseTypes, ENTRIES, Entry, RowType, SESSION, SessionTypes, Version, of_database,
+            read_visible,
+        },
     },
 };
 
@@ -23,9 +26,27 @@ const PARTS: [ObjectKind; 4] = [ObjectKind::Collation, ObjectKind::Type, ObjectK
 /// Loads the types of a database's newest committed catalog, and makes them visible to all sessions.
 pub fn learn_committed(catalog: &CatalogSnapshot) {
     let database = of_database(catalog.searched().database);
+    database.is_dropped.store(false, Ordering::Relaxed);
     let tables = row_type_tables(catalog);
     if database.committed.load_full().is_none_or(|known| !known.matches(catalog, &tables)) {
         database.committed.store(Some(database.learn(catalog, &tables, None)));
+    }
+}
+
+/// Records that the database with this id was dropped.
+pub(crate) fn mark_dropped(database: u32) {
+    of_database(database).is_dropped.store(true, Ordering::Relaxed);
+}
+
+/// Frees the types of the dropped databases that no session uses any more.
+pub fn evict_dropped() {
+    let is_unused = |_: &u32, types: &mut Arc<DatabaseTypes>| {
+        types.is_dropped.load(Ordering::Relaxed) && Arc::strong_count(types) == 1
+    };
+    let evicted = BTreeMap::from_iter(DATABASES.write().extract_if(.., is_unused));
+    if !evicted.is_empty() {
+        ENTRIES.write().retain(|_, entry| !evicted.contains_key(&entry.database));
+        pg::types::forget(|database| evicted.contains_key(&database));
     }
 }
 
@@ -149,7 +170,7 @@ impl Version {
 impl Entry {
     /// Creates the entry of the type or table `id`. `is_users` is false for the type of an extension.
     fn new(id: u32, is_users: bool, set: &TypeSet) -> Self {
-        let mut entry = Entry { rows: Vec::new(), is_domain: false };
+        let mut entry = Entry { rows: Vec::new(), is_domain: false, database: set.database() };
         for (found, sql_name) in set.rows(id) {
             // The crate `pg` models an extension's text-like type as a domain. Do not count that as a real domain.
             entry.is_domain |= found.kind == b'd' && is_users;

@@ -2,7 +2,6 @@
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
-    path::PathBuf,
     sync::Arc,
 };
 
@@ -13,7 +12,7 @@ use catalog::{
 use datafusion::{
     execution::{
         TaskContext,
-        disk_manager::{DiskManagerBuilder, DiskManagerMode},
+        disk_manager::DiskManagerBuilder,
         runtime_env::{RuntimeEnv, RuntimeEnvBuilder},
     },
     prelude::SessionConfig,
@@ -29,20 +28,16 @@ use crate::{
     memory_pool::SharedPool,
     optimizer::{self, OptimizedPlan},
     run::PlanRun,
+    spill_files::SpillFiles,
     state,
 };
 
 /// The maximum memory that a sort reserves for merging its spill files.
 const MERGE_BYTES: usize = 10 << 20;
 
-/// The disk space and threads of an [`Engine`]. The memory limit is passed with each run.
-#[derive(Clone, Debug)]
+/// The threads of an [`Engine`]. Memory and temporary files are passed with each run.
+#[derive(Clone, Debug, Default)]
 pub struct Limits {
-    /// The maximum total size of DataFusion's temporary files, in bytes. A query that needs more falls back to the row
-    /// executor.
-    pub disk_bytes: u64,
-    /// The directory for spill files; `None` for the system's temporary directory.
-    pub folder: Option<PathBuf>,
     /// The Tokio runtime on which queries run at normal priority; `None` for the runtime on which the engine is
     /// created.
     pub foreground: Option<Handle>,
@@ -51,17 +46,11 @@ pub struct Limits {
     pub background: Option<Handle>,
 }
 
-impl Default for Limits {
-    fn default() -> Self {
-        Limits { disk_bytes: 32 << 30, folder: None, foreground: None, background: None }
-    }
-}
-
 /// Runs query blocks through DataFusion.
 #[derive(Clone, Debug)]
 pub struct Engine {
-    /// DataFusion's runtime environment, or the error from creating it, such as an unusable spill directory. After an
-    /// error every query falls back to the row executor.
+    /// DataFusion's runtime environment, or the error from creating it. After an error every query falls back to the
+    /// row executor.
     environment: SqlResult<Arc<RuntimeEnv>>,
     foreground: Handle,
     background: Option<Handle>,
@@ -69,17 +58,15 @@ pub struct Engine {
 
 impl Engine {
     /// Creates an engine. Panics outside a tokio runtime, unless `foreground` is set.
-    pub fn new(Limits { disk_bytes, folder, foreground, background }: Limits) -> Self {
-        let mode = folder.map_or(DiskManagerMode::OsTmpDirectory, |folder| DiskManagerMode::Directories(vec![folder]));
-        let disk = DiskManagerBuilder::default().with_max_temp_directory_size(disk_bytes).with_mode(mode);
-        let environment = RuntimeEnvBuilder::new().with_disk_manager_builder(disk).build_arc().map_err(from_datafusion);
+    pub fn new(Limits { foreground, background }: Limits) -> Self {
+        let environment = RuntimeEnvBuilder::new().build_arc().map_err(from_datafusion);
         let environment =
             environment.inspect_err(|error| tracing::warn!(%error, "the columnar engine is not available"));
         Engine { environment, foreground: foreground.unwrap_or_else(Handle::current), background }
     }
 
-    /// Builds DataFusion's task context for one execution: settings, memory pool and transaction. It registers no
-    /// functions, because a physical plan never looks them up by name.
+    /// Builds DataFusion's task context for one execution: settings, memory pool, files and transaction. It registers
+    /// no functions, because a physical plan never looks them up by name.
     fn task(&self, input: &ColumnarInput) -> SqlResult<TaskContext> {
         let (mut options, memory_bytes) = (state::options(), input.space.limit());
         options.execution.sort_spill_reservation_bytes = MERGE_BYTES.min(memory_bytes / 16);
@@ -88,6 +75,8 @@ impl Engine {
         let config = SessionConfig::from(options).with_extension(Arc::new(input.reader.clone()));
         let mut environment = Arc::unwrap_or_clone(self.environment.clone()?);
         environment.memory_pool = Arc::new(SharedPool::new(input.space.clone()));
+        let disk = DiskManagerBuilder::default().with_temp_file_factory(Arc::new(SpillFiles(input.space.clone())));
+        environment.disk_manager = Arc::new(disk.build().map_err(from_datafusion)?);
         let (scalar, higher, aggregate, window) = Default::default();
         Ok(TaskContext::new(None, String::new(), config, scalar, higher, aggregate, window, Arc::new(environment)))
     }

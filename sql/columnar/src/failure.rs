@@ -20,9 +20,9 @@ pub fn from_datafusion(error: impl Into<DataFusionError>) -> SqlError {
 }
 
 fn translate(cause: &(dyn Error + 'static)) -> Option<SqlError> {
-    if cause.is::<std::io::Error>() {
-        let error = SqlError::new(SqlState::DISK_FULL, "a temporary file of the query could not be written");
-        return Some(error.with_detail(cause.to_string()));
+    // The `source` of an I/O error skips the error that it wraps.
+    if let Some(error) = cause.downcast_ref::<std::io::Error>() {
+        return error.get_ref()?.downcast_ref::<SqlError>().cloned();
     }
     match (cause.downcast_ref(), cause.downcast_ref()) {
         (Some(DataFusionError::ResourcesExhausted(detail)), _) => {

@@ -21,6 +21,7 @@ mod optimizer;
 mod ordered;
 mod run;
 mod scan;
+mod spill_files;
 mod state;
 
 pub use engine::{Engine, Limits};

@@ -31,6 +31,10 @@ use crate::{
 /// executor, which streams it.
 const MAX_SPOOL_BYTES: u64 = 1 << 30;
 
+/// The approximate size of the slices in which a batch is buffered on disk, in bytes. The session's thread holds a few
+/// copies of one slice, also while the process is short of memory.
+const SLICE_BYTES: usize = 1 << 20;
+
 /// One execution of a DataFusion physical plan, with its task context, its threads and the buffer for its result.
 pub struct PlanRun {
     logical: Arc<OptimizedPlan>,
@@ -85,22 +89,6 @@ impl PlanRun {
         }
         Ok(())
     }
-}
-
-impl Drop for PlanRun {
-    fn drop(&mut self) {
-        count_spill_files(&*self.physical, self.spool.reservation.space());
-    }
-}
-
-/// Adds the temporary files that DataFusion's operators have written to the statistics of the query's database.
-fn count_spill_files(plan: &dyn ExecutionPlan, space: &SpillSpace) {
-    if let Some(metrics) = plan.metrics()
-        && let Some(files @ 1..) = metrics.spill_count()
-    {
-        space.count_files(files as u64, metrics.spilled_bytes().unwrap_or(0) as u64);
-    }
-    plan.children().into_iter().for_each(|input| count_spill_files(&**input, space));
 }
 
 impl ColumnarRun for PlanRun {
@@ -159,7 +147,11 @@ impl Spool {
         let sizes = batch.columns().iter().map(|column| column.to_data().get_slice_memory_size());
         let bytes = size_of::<RecordBatch>() + sizes.sum::<Result<usize, _>>().map_err(from_datafusion)?;
         if !self.on_disk.is_empty() || !self.reservation.try_resize(self.bytes + bytes) {
-            return self.on_disk.push(&to_ipc(&batch).map_err(from_datafusion)?);
+            let rows = batch.num_rows().div_ceil(bytes.div_ceil(SLICE_BYTES)).max(1);
+            return (0..batch.num_rows()).step_by(rows).try_for_each(|start| {
+                let slice = batch.slice(start, rows.min(batch.num_rows() - start));
+                self.on_disk.push(&to_ipc(&slice).map_err(from_datafusion)?)
+            });
         }
         self.bytes += bytes;
         self.in_memory.push_back((batch, bytes));

@@ -13,7 +13,7 @@ use std::{
 use catalog::error::{SqlError, SqlResult, SqlState};
 use kv::{Clock, Instant};
 use proto::wire::AdmissionWait;
-use table::memory::{self, Account};
+use table::memory::{Account, ThreadUsage};
 use tokio::sync::Notify;
 
 use crate::thread;
@@ -65,9 +65,9 @@ impl StatementGuard {
                     wait = None;
                 }
                 cancel.memory().check(0)?;
-                let before = memory::thread_bytes();
+                let before = ThreadUsage::now();
                 let polled = work.as_mut().poll(context);
-                cancel.memory().add(memory::thread_bytes() - before);
+                cancel.memory().add(ThreadUsage::now().growth_since(before));
                 polled
             });
             tokio::select! {

@@ -1,17 +1,26 @@
 //! Caches values compiled from a table's descriptor, for as long as that descriptor and the user-defined types are
 //! unchanged.
 
-use std::{
-    num::NonZeroUsize,
-    sync::{Arc, Weak},
-};
+use std::sync::{Arc, Once, Weak};
 
-use catalog::{Table, TableDescriptor};
-use lru::LruCache;
+use catalog::{Table, TableDescriptor, aging_cache::AgingCache};
 use parking_lot::Mutex;
 
 /// Maximum number of tables in one cache.
-const MAX_TABLES: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
+const MAX_TABLES: usize = 1024;
+
+/// All caches that have an entry or have had one.
+static CACHES: Mutex<Vec<&'static dyn Evict>> = Mutex::new(Vec::new());
+
+/// A [`DescriptorCache`] of any type of value.
+trait Evict: Sync {
+    fn evict_unused(&self);
+}
+
+/// Evicts from all caches the values that were not used since the previous call.
+pub fn evict_unused() {
+    CACHES.lock().iter().for_each(|cache| cache.evict_unused());
+}
 
 struct Entry<T> {
     /// A weak reference to the table descriptor. It keeps the descriptor's address, which is the cache key, from being
@@ -24,23 +33,36 @@ struct Entry<T> {
 }
 
 /// An LRU cache of compiled values, keyed by the address of the table's descriptor.
-pub struct DescriptorCache<T>(Mutex<LruCache<usize, Entry<T>>>);
+pub struct DescriptorCache<T> {
+    entries: Mutex<AgingCache<usize, Entry<T>>>,
+    registration: Once,
+}
 
 impl<T> Default for DescriptorCache<T> {
     fn default() -> Self {
-        DescriptorCache(Mutex::new(LruCache::new(MAX_TABLES)))
+        DescriptorCache { entries: Mutex::new(AgingCache::new(MAX_TABLES)), registration: Once::new() }
     }
 }
 
-impl<T> DescriptorCache<T> {
+impl<T: Send + Sync> Evict for DescriptorCache<T> {
+    fn evict_unused(&self) {
+        // The variable frees the values after the mutex is released.
+        let _evicted = self.entries.lock().evict_unused();
+    }
+}
+
+impl<T: Send + Sync> DescriptorCache<T> {
     /// Returns the cached value for a descriptor, or compiles and caches it.
-    pub fn get(&self, table: &Table, compile: impl FnOnce() -> T) -> Arc<T> {
+    pub fn get(&'static self, table: &Table, compile: impl FnOnce() -> T) -> Arc<T> {
         let (address, generation) = (Arc::as_ptr(table).addr(), pg::types::generation());
-        if let Some(entry) = self.0.lock().get(&address).filter(|entry| entry.generation == generation) {
+        if let Some(entry) = self.entries.lock().get(&address).filter(|entry| entry.generation == generation) {
             return Arc::clone(&entry.value);
         }
         let value = Arc::new(compile());
-        self.0.lock().put(address, Entry { _descriptor: Arc::downgrade(table), generation, value: Arc::clone(&value) });
+        self.registration.call_once(|| CACHES.lock().push(self));
+        self.entries
+            .lock()
+            .push(address, Entry { _descriptor: Arc::downgrade(table), generation, value: Arc::clone(&value) });
         value
     }
 }

@@ -77,6 +77,44 @@ async fn rows_beyond_the_memory_stream_or_spill() {
 }
 
 #[tokio::test]
+async fn operators_spill_on_a_node_that_is_full() {
+    let cluster = Cluster::launch_with(1, &["--memory", "512MiB"], false);
+    cluster.wait_ready().await;
+    let node = &cluster.nodes()[0];
+    let (client, mut holders) = (node.connect().await.unwrap(), Vec::new());
+    let table =
+        "CREATE TABLE w AS SELECT n, repeat(md5(n::text), 100) AS s FROM generate_series(1, 12000) n; ANALYZE w";
+    rows(&client, table).await;
+    // Settings cannot spill, and small transactions are never refused. The limit for statements is 7/8 of 512 MiB.
+    let mut fill = async || {
+        while mib(node, "RssAnon:") < 470 {
+            let holder = node.connect().await.unwrap();
+            for name in ["a", "b", "c", "d"] {
+                rows(&holder, &format!("SELECT set_config('my.{name}', repeat('x', 500000), false) IS NULL")).await;
+            }
+            holders.push(holder);
+        }
+    };
+    for engine in ["off", "force"] {
+        rows(&client, &format!("SET flaredb.columnar = {engine}")).await;
+        for query in [
+            "SELECT DISTINCT s FROM w",
+            "SELECT s, count(*) FROM w GROUP BY s",
+            "SELECT s FROM w ORDER BY s OFFSET 0",
+            "SELECT a.s FROM w a JOIN w b USING (s)",
+            "SELECT s FROM w INTERSECT SELECT s FROM w",
+            "WITH m AS MATERIALIZED (TABLE w) SELECT s FROM m",
+            "SELECT last_value(s) OVER () AS s FROM w",
+        ] {
+            fill().await;
+            assert_eq!(rows(&client, &format!("SELECT count(s) FROM ({query}) q")).await, "12000", "{query}");
+        }
+    }
+    fill().await;
+    assert_eq!(refusal(&client, "SELECT cardinality(array_agg(s)) FROM w").await, "53200");
+}
+
+#[tokio::test]
 async fn five_hundred_idle_connections_cost_less_than_50_mb() {
     let cluster = Cluster::start_ready(1).await;
     let node = &cluster.nodes()[0];

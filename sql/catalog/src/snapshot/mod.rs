@@ -632,7 +632,9 @@ impl CatalogSnapshot {
                 }
                 (Some(_), None) => {
                     self.made_by.remove(&id);
-                    (Change::Rows, false)
+                    self.histories.remove(&id);
+                    changed.push((id, Change::Rows));
+                    continue;
                 }
                 (None, Some(_)) => {
                     self.made_by.insert(id, ts);
@@ -783,6 +785,8 @@ mod tests {
         let third = follow(3, &second, vec![table(1, 2), table(2, 1), table(3, 1)], 300);
         let since = |table: u32| (0..400).find(|ts| third.same_since(&[(table, Mode::AccessShare)], Timestamp(*ts)));
         assert_eq!([1, 2, 3].map(since), [Some(200), Some(100), Some(200)]);
+        let empty = follow(4, &third, Vec::new(), 400);
+        assert_eq!(empty.histories.keys().chain(empty.made_by.keys()).count(), 0, "dropped tables leave nothing");
     }
 
     #[test]

@@ -34,8 +34,8 @@ pub fn table(
         return Ok(Some(Arc::clone(known)));
     }
     let Some(made) = make()?.map(Arc::new) else { return Ok(None) };
+    evict_unused();
     let mut all = KEPT.lock();
-    all.retain(|kept| kept.catalog.strong_count() > 0);
     let place = all.iter().position(is_it);
     let mut kept = place.map_or_else(
         || CachedSystemTables { catalog: Arc::downgrade(catalog), tables: BTreeMap::new() },
@@ -47,4 +47,9 @@ pub fn table(
     }
     all.push(kept);
     Ok(Some(made))
+}
+
+/// Frees the system tables of the catalog snapshots that are no longer in use.
+pub fn evict_unused() {
+    KEPT.lock().retain(|kept| kept.catalog.strong_count() > 0);
 }

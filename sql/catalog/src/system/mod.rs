@@ -8,7 +8,7 @@
 //! To add a table, write a file with a function `rows` and list it in `TABLES`.
 
 pub mod builtin;
-mod cache;
+pub mod cache;
 pub mod exclusions;
 pub mod functions;
 pub mod indexes;

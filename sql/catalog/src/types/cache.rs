@@ -3,7 +3,10 @@
 //! A session sees its database's committed types, or those of its own transaction. Work outside a session's task, such
 //! as a columnar scan, looks up a type by oid and gets the most recently loaded definition.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::AtomicBool},
+};
 
 use arc_swap::ArcSwapOption;
 use parking_lot::RwLock;
@@ -36,6 +39,8 @@ pub(crate) struct RowType {
 pub(crate) struct Entry {
     pub rows: Vec<&'static TypeRow>,
     pub is_domain: bool,
+    /// The id of the type's database.
+    pub database: u32,
 }
 
 #[derive(Default)]
@@ -43,6 +48,8 @@ pub(crate) struct DatabaseTypes {
     pub committed: ArcSwapOption<Version>,
     /// The most recently loaded version.
     pub latest: ArcSwapOption<Version>,
+    /// Whether the database was dropped, so that its types can be freed once no session uses them.
+    pub is_dropped: AtomicBool,
 }
 
 pub(crate) struct SessionTypes {

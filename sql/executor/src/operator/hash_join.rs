@@ -282,10 +282,11 @@ impl JoinTable {
         }
         self.rows.push(InnerRow { key, next: None, has_match: false });
         self.values.extend(execution.values(columns).cloned());
-        self.row_bytes += size_of::<InnerRow>() + execution.values(columns).map(eval::value_bytes).sum::<usize>();
+        self.row_bytes += execution.values(columns).map(eval::value_bytes).sum::<usize>();
         let bytes = self.keys.bytes()
             + self.row_bytes
-            + size_of_val(&self.chains[..])
+            + self.rows.capacity() * size_of::<InnerRow>()
+            + self.chains.capacity() * size_of::<(usize, usize)>()
             + self.values.capacity() * size_of::<Value>();
         self.reservation.get_or_insert_with(|| execution.state.spill.reservation()).try_resize(bytes)
     }

@@ -74,8 +74,10 @@ impl Operator for MemoizeState {
             cache.entries.push(first..cache.row_count);
             self.mode = Mode::Bypass;
         }
-        let bytes =
-            cache.keys.bytes() + cache.value_bytes + size_of_val(&cache.values[..]) + size_of_val(&cache.entries[..]);
+        let bytes = cache.keys.bytes()
+            + cache.value_bytes
+            + cache.values.capacity() * size_of::<Value>()
+            + cache.entries.capacity() * size_of::<Range<usize>>();
         if !cache.reservation.get_or_insert_with(|| execution.state.spill.reservation()).try_resize(bytes) {
             (self.cache, self.mode) = (Cache::default(), Mode::Bypass);
         }

@@ -108,6 +108,11 @@ impl TypeSet {
         TypeSet { id: GENERATION.fetch_add(2, Ordering::AcqRel) + 1, database, names: Arc::new(names), types, oids }
     }
 
+    /// Returns the id of the set's database.
+    pub fn database(&self) -> u32 {
+        self.database
+    }
+
     /// Returns true if this set contains any version of the type `known`. Only the oids are compared.
     fn contains(&self, known: &SessionType) -> bool {
         identity(known).is_some_and(|(oid, _)| self.oids.contains(&oid))
@@ -143,6 +148,14 @@ pub fn learn(set: &Arc<TypeSet>, lookup: SessionLookup) {
     });
     registry.types.extend(set.types.iter().map(|known| (set.database, known.clone())));
     registry.sets = live.iter().map(Arc::downgrade).collect();
+    GENERATION.fetch_add(2, Ordering::Release);
+}
+
+/// Removes from the process-wide registry the types of the databases for whose ids `is_dropped` is true.
+pub fn forget(is_dropped: impl Fn(u32) -> bool) {
+    let mut registry = REGISTRY.write().unwrap_or_else(PoisonError::into_inner);
+    registry.types.retain(|(database, _)| !is_dropped(*database));
+    registry.types.shrink_to_fit();
     GENERATION.fetch_add(2, Ordering::Release);
 }
 

@@ -1,5 +1,6 @@
 //! The gateway: the SQL layer of a node, with the state that all its sessions share.
 
+mod caches;
 mod garbage;
 mod placement;
 mod seen_catalogs;

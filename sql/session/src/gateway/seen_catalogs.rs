@@ -1,21 +1,20 @@
 //! Caches catalog snapshots by user and search path, so that the sessions of a node can share them.
 
-use std::{num::NonZeroUsize, sync::Arc};
+use std::sync::Arc;
 
-use catalog::{CatalogSnapshot, snapshot::SearchPathAndRole};
-use lru::LruCache;
+use catalog::{CatalogSnapshot, aging_cache::AgingCache, snapshot::SearchPathAndRole};
 use parking_lot::Mutex;
 
 /// Maximum number of cached combinations of user and search path. Each cached catalog holds a pointer per object.
-const MAX_SHARED: NonZeroUsize = NonZeroUsize::new(64).expect("not zero");
+const MAX_SHARED: usize = 64;
 
 /// An LRU cache of catalog snapshots, one for each combination of user and search path. Sessions that share a snapshot
 /// also share the data derived from it, such as name lookup tables and system table rows.
-pub(crate) struct SeenCatalogs(Mutex<LruCache<SearchPathAndRole, Arc<CatalogSnapshot>>>);
+pub(crate) struct SeenCatalogs(Mutex<AgingCache<SearchPathAndRole, Arc<CatalogSnapshot>>>);
 
 impl Default for SeenCatalogs {
     fn default() -> Self {
-        SeenCatalogs(Mutex::new(LruCache::new(MAX_SHARED)))
+        SeenCatalogs(Mutex::new(AgingCache::new(MAX_SHARED)))
     }
 }
 
@@ -33,7 +32,13 @@ impl SeenCatalogs {
             return Arc::clone(known);
         }
         let seen = Arc::new(catalog.seen_from(searched.clone()));
-        self.0.lock().put(searched, Arc::clone(&seen));
+        self.0.lock().push(searched, Arc::clone(&seen));
         seen
+    }
+
+    /// Evicts the snapshots that no session has asked for since the previous call.
+    pub(super) fn evict_unused(&self) {
+        // The variable frees the snapshots after the mutex is released.
+        let _evicted = self.0.lock().evict_unused();
     }
 }

@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot,
+    aging_cache::AgingCache,
     snapshot::SearchPathAndRole,
     types::{Datum, FormatSettings, PgType, Text, datetime::DAY_US, text},
 };
-use lru::LruCache;
 use parking_lot::Mutex;
 
 use super::{Analysis, PlanKind, QueryStatement, StatementPlan, StatementPlanner};
@@ -115,11 +115,11 @@ impl Entry {
 }
 
 /// An LRU cache of planned statements, and the estimated total bytes of its entries.
-pub(super) struct StatementCache(Mutex<(LruCache<Key, Arc<Entry>>, usize)>);
+pub(super) struct StatementCache(Mutex<(AgingCache<Key, Arc<Entry>>, usize)>);
 
 impl Default for StatementCache {
     fn default() -> Self {
-        StatementCache(Mutex::new((LruCache::unbounded(), 0)))
+        StatementCache(Mutex::new((AgingCache::new(usize::MAX), 0)))
     }
 }
 
@@ -145,6 +145,20 @@ impl StatementCache {
 }
 
 impl StatementPlanner {
+    /// Returns the estimated size of the cache, in bytes.
+    pub fn cache_bytes(&self) -> usize {
+        self.cache.0.lock().1
+    }
+
+    /// Evicts the statements that were not looked up since the previous call.
+    pub fn evict_unused(&self) {
+        let mut cache = self.cache.0.lock();
+        let evicted = cache.0.evict_unused();
+        cache.1 -= evicted.iter().map(|(key, entry)| entry.bytes(key)).sum::<usize>();
+        // Release the mutex before the plans are freed.
+        drop(cache);
+    }
+
     /// Looks up a cached statement by its exact text.
     pub fn find_text(
         &self,

@@ -1,4 +1,5 @@
-//! Checks that statements which exceed the query memory limit spill to files, up to the disk quota.
+//! Checks that statements which exceed the query memory limit spill to files, up to the disk quota, and that they
+//! notice damage to those files.
 
 use session::{Gateway, GatewayConfig, SqlState};
 use table::spill::SpillSpace;
@@ -66,4 +67,54 @@ async fn what_does_not_fit_goes_to_disk() {
     let endless = "SELECT repeat(g::text, 300) FROM generate_series(1, 20000000) g ORDER BY 1";
     assert_eq!(rows(&mut session, endless).await.unwrap_err().sqlstate, SqlState::DISK_FULL);
     rows(&mut session, STATEMENTS[0].0).await.expect("the files of a failed statement are gone");
+}
+
+/// A table of about 10 MB, and statements for which DataFusion writes files when the pool has 16 MiB.
+const TABLE: &str = "CREATE TABLE m AS SELECT g, lpad(g::text, 250) AS t FROM generate_series(1, 40000) g; ANALYZE m; \
+                     SET flaredb.columnar = force";
+const COLUMNAR_STATEMENTS: &[(&str, &str)] = &[
+    ("SELECT g::text FROM (SELECT g, t FROM m UNION ALL SELECT g, t FROM m) s ORDER BY t, s.g OFFSET 79999", "40000"),
+    (
+        "SELECT count(*)::text FROM (SELECT FROM (SELECT t FROM m UNION ALL SELECT t || 'x' FROM m) u GROUP BY t) s",
+        "80000",
+    ),
+];
+
+/// The ways in which a disk may change a file: a flipped bit, a write that left zeros, and a lost end.
+const DAMAGES: [fn(&mut Vec<u8>); 3] = [
+    |file| file.iter_mut().rev().take(1).for_each(|byte| *byte ^= 1),
+    |file| file.fill(0),
+    |file| file.truncate(file.len() / 2),
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_file_fails_its_statement() {
+    for (number, damage) in DAMAGES.into_iter().enumerate() {
+        let (local, spill) = (local(), SpillSpace::with_damage(MEMORY_BYTES, damage));
+        let mut session = connect(&start(Gateway::new(GatewayConfig { spill, ..config(&local) })).await);
+        rows(&mut session, WIDE).await.unwrap();
+        for &(sql, _) in STATEMENTS.iter().skip(number).step_by(DAMAGES.len()) {
+            let outcome = rows(&mut session, sql).await.map(|found| found.len()).map_err(|error| error.sqlstate);
+            assert_eq!(outcome, Err(SqlState::DATA_CORRUPTED), "{sql}");
+            rows(&mut session, "ROLLBACK").await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_columnar_engine_checks_its_files() {
+    let (local, intact) = (local(), SpillSpace::new(16 * MEMORY_BYTES, None));
+    let gateway = |spill| start(Gateway::new(GatewayConfig { spill, ..config(&local) }));
+    let mut session = connect(&gateway(intact.clone()).await);
+    rows(&mut session, TABLE).await.unwrap();
+    let mut faulty = connect(&gateway(SpillSpace::with_damage(16 * MEMORY_BYTES, DAMAGES[0])).await);
+    rows(&mut faulty, "SET flaredb.columnar = force").await.unwrap();
+    for &(sql, value) in COLUMNAR_STATEMENTS {
+        let before = intact.written_bytes();
+        assert_eq!(rows(&mut session, sql).await.expect(sql)[0][0], value, "{sql}");
+        assert!(intact.written_bytes() > before, "{sql}");
+        let plan = rows(&mut session, &format!("EXPLAIN ANALYZE {sql}")).await.unwrap().concat().join("\n");
+        assert!(!plan.contains("Spilled to Disk"), "the row executor has written the files:\n{plan}");
+        assert_eq!(rows(&mut faulty, sql).await.unwrap_err().sqlstate, SqlState::DATA_CORRUPTED, "{sql}");
+    }
 }

@@ -150,6 +150,7 @@ impl Counters {
             let is_of_table = catalog.table_with(oid).is_some() || is_new(oid);
             is_of_system || is_of_table || is_function(catalog, oid) || is_database(oid)
         });
+        self.0.shrink_to_fit();
     }
 }
 

@@ -4,10 +4,14 @@
 //! Query operators and caches have their own memory budgets. Single values, function variables and write buffers have
 //! none, so an [`Account`] measures them. It sums what threads allocate and free while they work for one transaction.
 //! Small transactions are never checked, and so never delayed.
+//!
+//! An operator that can spill is never the reason for 53200. Its memory ([`OperatorMemory`]) is not charged to the
+//! account, and its pool shrinks while the process is short of memory ([`operator_headroom`]).
 
 mod queue;
 
 use std::{
+    cell::Cell,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
@@ -30,6 +34,16 @@ const UNSEEN_GROWTH: usize = 3;
 /// A statement counts as large, and may have to wait for memory, once it has grown by this many bytes.
 const LARGE_BYTES: i64 = 2 * STEP_BYTES;
 
+/// How far a transaction may grow while the process is at its limit, in bytes. That suffices for the pages of scans and
+/// the rows in flight, so a statement that streams or spills can finish. It is half of what the smallest `--memory`
+/// leaves beyond the limit.
+const OVERDRAFT_BYTES: i64 = 32 << 20;
+
+thread_local! {
+    /// The net bytes that this thread has added to any [`OperatorMemory`].
+    static OPERATOR_BYTES: Cell<i64> = const { Cell::new(0) };
+}
+
 /// Measures the memory use of the process.
 pub trait Meter: Send + Sync {
     /// Bytes that this thread has allocated, less those that it has freed.
@@ -39,6 +53,8 @@ pub trait Meter: Send + Sync {
     /// Returns the memory pressure after allocating `more` bytes, and the bytes that the process uses now, excluding
     /// caches.
     fn pressure(&self, more: usize) -> (MemoryPressure, usize);
+    /// Returns the bytes by which the process may grow before operators must spill. Negative if it is past that point.
+    fn operator_headroom(&self) -> isize;
 }
 
 static METER: OnceLock<&'static dyn Meter> = OnceLock::new();
@@ -55,13 +71,66 @@ pub fn thread_bytes() -> i64 {
     METER.get().map_or(0, |meter| meter.thread_bytes())
 }
 
+/// Returns [`Meter::operator_headroom`], which is unlimited if no meter is installed.
+pub fn operator_headroom() -> isize {
+    METER.get().map_or(isize::MAX, |meter| meter.operator_headroom())
+}
+
+/// Declares memory of an operator that can spill, so that no [`Account`] is charged for it. The operator must update it
+/// on the thread that allocates or frees, before the next check for interrupts.
+#[derive(Debug, Default)]
+pub struct OperatorMemory(usize);
+
+impl OperatorMemory {
+    /// Returns the declared bytes.
+    pub fn bytes(&self) -> usize {
+        self.0
+    }
+
+    /// Declares that the operator now uses `bytes` in total.
+    #[inline]
+    pub fn set(&mut self, bytes: usize) {
+        if bytes != self.0 {
+            let change = bytes.wrapping_sub(std::mem::replace(&mut self.0, bytes));
+            OPERATOR_BYTES.set(OPERATOR_BYTES.get().wrapping_add(change as i64));
+        }
+    }
+}
+
+impl Drop for OperatorMemory {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+/// The net bytes that a thread has allocated so far, and how many of them operators have declared.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ThreadUsage {
+    allocated: i64,
+    of_operators: i64,
+}
+
+impl ThreadUsage {
+    /// Measures the calling thread.
+    pub fn now() -> Self {
+        ThreadUsage { allocated: thread_bytes(), of_operators: OPERATOR_BYTES.get() }
+    }
+
+    /// Returns the growth since `before` in bytes, without that of operators. Operators only estimate their memory, so
+    /// their share can cancel what was measured, but never adds to it or reverses it.
+    pub fn growth_since(self, before: ThreadUsage) -> i64 {
+        let all = self.allocated - before.allocated;
+        all.saturating_sub(self.of_operators.wrapping_sub(before.of_operators)).clamp(all.min(0), all.max(0))
+    }
+}
+
 /// Runs `compute` on this thread, and checks for memory and cancellation wherever the crate `pg` checks for interrupts.
 /// Fails with 53200 if the process would exceed its memory limit, and with 57014 once `stopped` is set.
 pub fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce() -> pg::Result<T>) -> pg::Result<T> {
-    let (account, mut known) = (Account::default(), thread_bytes());
+    let (account, mut known) = (Account::default(), ThreadUsage::now());
     let check = move |more: usize| {
-        let now = thread_bytes();
-        let grown = now - std::mem::replace(&mut known, now);
+        let now = ThreadUsage::now();
+        let grown = now.growth_since(std::mem::replace(&mut known, now));
         account.add(grown);
         let more = more.saturating_add(if grown < STEP_BYTES { 0 } else { grown as usize * UNSEEN_GROWTH });
         let is_stopped = stopped.as_ref().is_some_and(|stopped| stopped.load(Relaxed));
@@ -77,6 +146,8 @@ pub struct Account {
     unchecked: AtomicI64,
     /// Bytes that the statement has allocated since it last asked the memory admission queue for permission to grow.
     unrequested: AtomicI64,
+    /// Bytes that the transaction has allocated since it last found the process below its limit.
+    overdraft: AtomicI64,
     /// The statement's number in the memory admission queue; 0 while the statement uses little memory.
     number: AtomicU64,
 }
@@ -86,7 +157,7 @@ impl Account {
     pub fn add(&self, bytes: i64) {
         // Clamp at 0, so that freeing memory which was never charged here cannot hide later growth. The update need not
         // be atomic: a lost update only delays the next check.
-        for growth in [&self.unchecked, &self.unrequested] {
+        for growth in [&self.unchecked, &self.unrequested, &self.overdraft] {
             growth.store((growth.load(Relaxed) + bytes).max(0), Relaxed);
         }
     }
@@ -95,10 +166,10 @@ impl Account {
     /// must serve only one session. Returns an estimate of how much resident memory may grow before the next call.
     pub fn add_thread(&self) -> usize {
         thread_local! {
-            static KNOWN: std::cell::Cell<i64> = const { std::cell::Cell::new(0) };
+            static KNOWN: Cell<ThreadUsage> = const { Cell::new(ThreadUsage { allocated: 0, of_operators: 0 }) };
         }
-        let now = thread_bytes();
-        let grown = now - KNOWN.replace(now);
+        let now = ThreadUsage::now();
+        let grown = now.growth_since(KNOWN.replace(now));
         self.add(grown);
         if grown < STEP_BYTES { 0 } else { grown as usize * UNSEEN_GROWTH }
     }
@@ -110,7 +181,16 @@ impl Account {
             return Ok(());
         }
         self.unchecked.store(0, Relaxed);
-        if METER.get().is_some_and(|meter| meter.lacks(more)) { Err(out_of_memory()) } else { Ok(()) }
+        if METER.get().is_none_or(|meter| self.affords(*meter, more)) { Ok(()) } else { Err(out_of_memory()) }
+    }
+
+    /// Whether `more` bytes fit below the process's limit, or into what is left of `OVERDRAFT_BYTES`.
+    fn affords(&self, meter: &dyn Meter, more: usize) -> bool {
+        if meter.lacks(more) {
+            return self.overdraft.load(Relaxed).saturating_add_unsigned(more as u64) <= OVERDRAFT_BYTES;
+        }
+        self.overdraft.store(0, Relaxed);
+        true
     }
 
     /// Whether the statement must call [`Account::request`] before it allocates `more` bytes.
@@ -125,7 +205,9 @@ impl Account {
         static NUMBERS: AtomicU64 = AtomicU64::new(1);
         let Some(meter) = METER.get() else { return Ok(self.grant(true)) };
         if self.number.load(Relaxed) == 0 {
-            if self.unrequested.load(Relaxed).saturating_add_unsigned(more as u64) < LARGE_BYTES && !meter.lacks(more) {
+            if self.unrequested.load(Relaxed).saturating_add_unsigned(more as u64) < LARGE_BYTES
+                && self.affords(*meter, more)
+            {
                 return Ok(self.grant(false));
             }
             self.number.store(NUMBERS.fetch_add(1, Relaxed), Relaxed);
@@ -134,7 +216,7 @@ impl Account {
         if !QUEUE.lock().admits(number, pressure, now) {
             return Ok(false);
         }
-        if !meter.lacks(more) {
+        if self.affords(*meter, more) {
             return Ok(self.grant(true));
         }
         if QUEUE.lock().waits_at_limit(number, now) { Ok(false) } else { Err(out_of_memory()) }
@@ -160,6 +242,7 @@ impl Account {
     /// Resets the recorded memory growth. Called when the transaction ends.
     pub fn end_transaction(&self) {
         self.unchecked.store(0, Relaxed);
+        self.overdraft.store(0, Relaxed);
         self.end_statement();
     }
 }
@@ -174,4 +257,17 @@ fn out_of_memory() -> SqlError {
     SqlError::new(SqlState::OUT_OF_MEMORY, "out of memory")
         .with_detail("The statement needs more memory than this node has left.")
         .with_hint("Work on fewer rows at a time, or start the node with a higher --memory.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_operators_estimate_only_cancels_what_was_measured() {
+        let growth =
+            |(allocated, of_operators)| ThreadUsage { allocated, of_operators }.growth_since(ThreadUsage::default());
+        assert_eq!([(100, 0), (100, 70), (100, 130), (100, -30)].map(growth), [100, 30, 0, 100]);
+        assert_eq!([(-100, 0), (-100, -70), (-100, -130), (0, -30)].map(growth), [-100, -30, 0, 0]);
+    }
 }

@@ -7,14 +7,15 @@ use std::{fs::File, io, os::unix::fs::FileExt, path::PathBuf};
 pub(super) enum FileDriver {
     /// On disk, in this folder. `None` selects the system's temporary folder.
     Disk(Option<PathBuf>),
-    Memory,
+    /// In memory. The function gets a file's content after each write, and may damage it.
+    Memory(fn(&mut Vec<u8>)),
 }
 
 /// A file without a name. Its space is freed when it is dropped, or when the process dies.
 #[derive(Debug)]
 pub(super) enum TemporaryFile {
     Disk(File),
-    Memory(Vec<u8>),
+    Memory(Vec<u8>, fn(&mut Vec<u8>)),
 }
 
 impl FileDriver {
@@ -25,7 +26,7 @@ impl FileDriver {
                 tempfile::tempfile_in(folder).map(TemporaryFile::Disk)
             }
             FileDriver::Disk(None) => tempfile::tempfile().map(TemporaryFile::Disk),
-            FileDriver::Memory => Ok(TemporaryFile::Memory(Vec::new())),
+            FileDriver::Memory(damage) => Ok(TemporaryFile::Memory(Vec::new(), *damage)),
         }
     }
 }
@@ -35,7 +36,11 @@ impl TemporaryFile {
     pub(super) fn append(&mut self, end: u64, bytes: &[u8]) -> io::Result<()> {
         match self {
             TemporaryFile::Disk(file) => file.write_all_at(bytes, end)?,
-            TemporaryFile::Memory(content) => content.extend_from_slice(bytes),
+            TemporaryFile::Memory(content, damage) => {
+                content.resize(end as usize, 0);
+                content.extend_from_slice(bytes);
+                damage(content);
+            }
         }
         Ok(())
     }
@@ -44,14 +49,14 @@ impl TemporaryFile {
     pub(super) fn free_bytes(&self) -> io::Result<u64> {
         match self {
             TemporaryFile::Disk(file) => Ok(rustix::fs::fstatvfs(file).map(|disk| disk.f_bavail * disk.f_frsize)?),
-            TemporaryFile::Memory(_) => Ok(u64::MAX),
+            TemporaryFile::Memory(..) => Ok(u64::MAX),
         }
     }
 
     pub(super) fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         match self {
             TemporaryFile::Disk(file) => file.read_exact_at(out, offset),
-            TemporaryFile::Memory(content) => {
+            TemporaryFile::Memory(content, _) => {
                 io::Read::read_exact(&mut content.get(offset as usize..).unwrap_or_default(), out)
             }
         }

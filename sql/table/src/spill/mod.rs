@@ -5,6 +5,7 @@
 //!       └──────── file ─────────► SpillFile ◄───── RecordStore ◄── RowStore, Sorter
 //! ```
 //!
+//! Every write to a file has a checksum, which stays in memory. A file has no name, so a crash leaves none behind.
 //! Files are created through a driver, so that the simulator can spill without a disk.
 
 mod driver;
@@ -17,4 +18,4 @@ mod space;
 pub use records::{RecordCursor, RecordStore};
 pub use rows::RowStore;
 pub use sorter::{Sorter, pack, unpack};
-pub use space::{Reservation, SpillFile, SpillSpace};
+pub use space::{Extent, Reservation, SpillFile, SpillSpace};

@@ -8,7 +8,8 @@
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 
-use super::{Reservation, SpillFile, SpillSpace};
+use super::{Extent, Reservation, SpillFile, SpillSpace};
+use crate::memory::OperatorMemory;
 
 /// The approximate size of a block of records, in bytes. It is large enough to need few system calls. It is small
 /// enough that a merge can hold one block of each of hundreds of sorted runs.
@@ -41,7 +42,8 @@ struct Block {
     records: std::ops::Range<usize>,
     /// The records of this block, as bytes. Empty while the block is only in the temporary file.
     content: Vec<u8>,
-    offset: u64,
+    /// Where the block is in the temporary file, once there is one.
+    extent: Extent,
     bytes: usize,
 }
 
@@ -49,6 +51,8 @@ struct Block {
 #[derive(Debug)]
 pub struct RecordStore {
     reservation: Reservation,
+    /// The memory that the store needs even when it has spilled: `tail`, the list of blocks, and the cached ones.
+    buffers: OperatorMemory,
     is_on_disk: bool,
     blocks: Vec<Block>,
     /// The last block of records, which is still being filled: the records' bytes, and their end offsets.
@@ -71,6 +75,7 @@ impl RecordStore {
     pub fn new(space: &SpillSpace) -> Self {
         RecordStore {
             reservation: space.reservation(),
+            buffers: OperatorMemory::default(),
             is_on_disk: false,
             blocks: Vec::new(),
             tail: Default::default(),
@@ -106,15 +111,26 @@ impl RecordStore {
         };
         ends.extend_from_slice(&end.to_le_bytes());
         self.len += 1;
-        if records.len() + ends.len() < BLOCK_BYTES.min(self.reservation.floor()) { Ok(()) } else { self.end_block() }
+        if records.len() + ends.len() >= BLOCK_BYTES.min(self.reservation.floor()) {
+            self.end_block()?;
+        }
+        self.count_buffers();
+        Ok(())
+    }
+
+    #[inline]
+    fn count_buffers(&mut self) {
+        let cached: usize = self.cached.iter().map(|at| self.blocks[*at].content.capacity()).sum();
+        let tail = self.tail.0.capacity() + self.tail.1.capacity();
+        self.buffers.set(cached + tail + self.blocks.capacity() * size_of::<Block>());
     }
 
     fn end_block(&mut self) -> SqlResult<()> {
         let content = [&self.tail.0[..], &self.tail.1].concat();
         let (records, bytes) = (self.tail_start()..self.len, content.len());
         let block = match &mut self.file {
-            Some(file) => Block { records, offset: file.append(&content)?, content: Vec::new(), bytes },
-            None => Block { records, offset: self.block_bytes as u64, content, bytes },
+            Some(file) => Block { records, extent: file.append(&content)?, content: Vec::new(), bytes },
+            None => Block { records, extent: Extent::default(), content, bytes },
         };
         self.blocks.push(block);
         self.block_bytes += bytes;
@@ -123,7 +139,9 @@ impl RecordStore {
         self.tail.1.clear();
         if self.file.is_none() && (self.is_on_disk || !self.reservation.try_resize(self.block_bytes)) {
             let mut file = self.reservation.space().file()?;
-            self.blocks.iter().try_for_each(|block| file.append(&block.content).map(drop))?;
+            for block in &mut self.blocks {
+                block.extent = file.append(&block.content)?;
+            }
             self.blocks.iter_mut().for_each(|block| block.content = Vec::new());
             self.reservation.try_resize(0);
             self.file = Some(file);
@@ -158,18 +176,18 @@ impl RecordStore {
         self.tail.1.clear();
         (self.len, self.block_bytes, self.current, self.file) = (0, 0, 0, None);
         self.reservation.try_resize(0);
+        self.count_buffers();
     }
 
-    /// Returns the record at `cursor` and advances the cursor, or returns `None` at the end. Fails with XX000 if the
-    /// file cannot be read.
+    /// Returns the record at `cursor` and advances the cursor, or returns `None` at the end. Fails as
+    /// [`SpillFile::read`] does.
     pub fn read(&mut self, cursor: &mut RecordCursor) -> SqlResult<Option<&[u8]>> {
         let record = self.get(cursor.0)?;
         cursor.0 += usize::from(record.is_some());
         Ok(record)
     }
 
-    /// Returns the record with this index (from 0), or `None` beyond the end. Fails with XX000 if the file cannot be
-    /// read.
+    /// Returns the record with this index (from 0), or `None` beyond the end. Fails as [`SpillFile::read`] does.
     pub fn get(&mut self, index: usize) -> SqlResult<Option<&[u8]>> {
         if index >= self.len {
             return Ok(None);
@@ -186,7 +204,7 @@ impl RecordStore {
                 record_at(records, ends, index - block.records.start)
             }
         };
-        record.map(Some).ok_or_else(|| SqlError::internal("a temporary file is damaged"))
+        record.map(Some).ok_or_else(|| SqlError::internal("a block has lost a record"))
     }
 
     /// Makes a block the current one, and reads it from the file if necessary.
@@ -200,11 +218,11 @@ impl RecordStore {
             if self.cached.len() >= if self.is_random { CACHED_BLOCKS } else { 1 } {
                 content = std::mem::take(&mut self.blocks[self.cached.remove(0)].content);
             }
-            content.resize(self.blocks[at].bytes, 0);
-            file.read_at(self.blocks[at].offset, &mut content)?;
+            file.read(self.blocks[at].extent, &mut content)?;
             self.blocks[at].content = content;
         }
         self.cached.push(at);
+        self.count_buffers();
         Ok(())
     }
 }

@@ -11,6 +11,7 @@ use std::{
 use catalog::error::{SqlError, SqlResult};
 
 use super::{RecordCursor, RecordStore, Reservation, SpillSpace, quicksort};
+use crate::memory::OperatorMemory;
 
 /// The number of runs merged at once. Each needs an open file and a buffer.
 const MERGE_ORDER: usize = 32;
@@ -193,24 +194,29 @@ struct Merge {
     runs: Vec<(RecordStore, RecordCursor)>,
     heads: BinaryHeap<Reverse<RunHead>>,
     current: Option<RunHead>,
+    /// The memory of the buffers in `heads` and `current`.
+    head_memory: OperatorMemory,
 }
 
 impl Merge {
     fn new(runs: impl Iterator<Item = (u32, RecordStore)>) -> SqlResult<Self> {
         let runs = runs.map(|(_, run)| (run, RecordCursor::default())).collect();
-        let mut merge = Merge { runs, heads: BinaryHeap::new(), current: None };
+        let mut merge = Merge { runs, heads: BinaryHeap::new(), current: None, head_memory: OperatorMemory::default() };
         (0..merge.runs.len()).try_for_each(|run| merge.refill(RunHead { run, ..RunHead::default() }))?;
         Ok(merge)
     }
 
     fn refill(&mut self, mut head: RunHead) -> SqlResult<()> {
         let (run, position) = &mut self.runs[head.run];
+        let mut bytes = self.head_memory.bytes() - head.key.capacity() - head.payload.capacity();
         if let Some(record) = run.read(position)? {
             let (key, payload) = unpack(record)?;
             key.clone_into(&mut head.key);
             payload.clone_into(&mut head.payload);
+            bytes += head.key.capacity() + head.payload.capacity();
             self.heads.push(Reverse(head));
         }
+        self.head_memory.set(bytes);
         Ok(())
     }
 

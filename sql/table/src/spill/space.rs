@@ -1,6 +1,7 @@
 //! The memory pool and the temporary files that all statements of a node share.
 
 use std::{
+    io,
     path::PathBuf,
     sync::{
         Arc,
@@ -11,7 +12,10 @@ use std::{
 use catalog::error::{SqlError, SqlResult, SqlState};
 
 use super::driver::{FileDriver, TemporaryFile};
-use crate::counters::{Counter, Counters};
+use crate::{
+    counters::{Counter, Counters},
+    memory::{self, OperatorMemory},
+};
 
 /// The memory, in bytes, that each query operator may use without reserving it from the shared pool. So an operator can
 /// always make progress, and a short statement never touches the pool. Reservations also grow in steps of this size.
@@ -19,6 +23,11 @@ const FLOOR_BYTES: usize = 256 << 10;
 /// An operator's unreserved memory is also limited to the pool's size divided by this number. Otherwise operators would
 /// never spill to disk in tests, which use tiny pools.
 const FLOORS_IN_POOL: usize = 16;
+/// However little memory the process has left, the pool keeps its size divided by this number. With only their floors,
+/// operators would read their files too often.
+const SHRINK_DIVISOR: usize = 16;
+/// The memory that the process has left is measured each time the pool has granted this many bytes.
+const MEASURE_BYTES: usize = 2 << 20;
 /// The default size of a SQL node's memory pool for queries, in bytes. It applies if no limit is configured.
 const DEFAULT_MEMORY_BYTES: usize = 512 << 20;
 /// The free disk space, in bytes, that temporary files must leave. It protects the KV store on the same disk, which
@@ -43,10 +52,32 @@ struct Pool {
     memory_bytes: usize,
     floor: usize,
     reserved: AtomicUsize,
+    /// How much may be reserved: `memory_bytes`, or less if the process was short of memory at the last measurement.
+    capacity: AtomicUsize,
+    /// The bytes that were asked for since the last measurement.
+    unmeasured: AtomicUsize,
     disk_bytes: u64,
     on_disk: AtomicU64,
     written: AtomicU64,
     driver: FileDriver,
+}
+
+impl Pool {
+    /// Returns whether `fits` holds for the pool's capacity, for a request of `more` bytes. A refusal is always based on
+    /// a new measurement of the process.
+    fn admits(&self, more: usize, fits: impl Fn(usize) -> bool) -> bool {
+        if !fits(self.memory_bytes) {
+            return false;
+        }
+        if self.unmeasured.fetch_add(more, Relaxed) + more < MEASURE_BYTES && fits(self.capacity.load(Relaxed)) {
+            return true;
+        }
+        let affordable = self.reserved.load(Relaxed).saturating_add_signed(memory::operator_headroom());
+        let capacity = affordable.clamp(self.memory_bytes / SHRINK_DIVISOR, self.memory_bytes);
+        self.capacity.store(capacity, Relaxed);
+        self.unmeasured.store(0, Relaxed);
+        fits(capacity)
+    }
 }
 
 impl Default for SpillSpace {
@@ -69,13 +100,20 @@ impl SpillSpace {
 
     /// Creates a pool whose files are kept in memory, for the simulator and for tests.
     pub fn in_memory(memory_bytes: usize) -> Self {
-        Self::with_driver(memory_bytes, u64::MAX, FileDriver::Memory)
+        Self::with_damage(memory_bytes, |_| {})
+    }
+
+    /// Creates a pool for tests of a faulty disk. Its files are kept in memory, and `damage` gets a file's content after
+    /// each write.
+    pub fn with_damage(memory_bytes: usize, damage: fn(&mut Vec<u8>)) -> Self {
+        Self::with_driver(memory_bytes, u64::MAX, FileDriver::Memory(damage))
     }
 
     fn with_driver(memory_bytes: usize, disk_bytes: u64, driver: FileDriver) -> Self {
         let floor = (memory_bytes / FLOORS_IN_POOL).clamp(1, FLOOR_BYTES);
-        let (reserved, on_disk, written) = Default::default();
-        SpillSpace(Arc::new(Pool { memory_bytes, floor, reserved, disk_bytes, on_disk, written, driver }), None)
+        let (reserved, capacity, unmeasured, on_disk, written) = Default::default();
+        let pool = Pool { memory_bytes, floor, reserved, capacity, unmeasured, disk_bytes, on_disk, written, driver };
+        SpillSpace(Arc::new(pool), None)
     }
 
     /// Returns the same pool, with its files counted for the database that has the oid `database`.
@@ -84,22 +122,14 @@ impl SpillSpace {
         SpillSpace(Arc::clone(&self.0), Some(Arc::new(FileAccount { counters, database })))
     }
 
-    /// Counts closed temporary files and their total size. A [`SpillFile`] counts itself; DataFusion's files do not.
-    pub fn count_files(&self, files: u64, bytes: u64) {
-        if let Some(account) = &self.1 {
-            account.counters.add(Counter::TemporaryFiles, account.database, files);
-            account.counters.add(Counter::TemporaryBytes, account.database, bytes);
-        }
-    }
-
     /// Creates a memory reservation of zero bytes in this pool.
     pub fn reservation(&self) -> Reservation {
-        Reservation { space: self.clone(), floor: self.0.floor, granted: 0 }
+        Reservation { space: self.clone(), floor: self.0.floor, granted: 0, used: OperatorMemory::default() }
     }
 
-    /// Creates an empty temporary file. Fails with 53100 if it cannot be created.
+    /// Creates an empty temporary file. Fails with 53100 if the disk is full, and with 58030 on another I/O error.
     pub fn file(&self) -> SqlResult<SpillFile> {
-        Ok(SpillFile { file: self.0.driver.create().map_err(disk_full)?, space: self.clone(), bytes: 0 })
+        Ok(SpillFile { file: self.0.driver.create().map_err(write_error)?, space: self.clone(), bytes: 0 })
     }
 
     /// The size of the pool, in bytes.
@@ -110,11 +140,10 @@ impl SpillSpace {
     /// Takes `bytes` from the pool, or returns false if they are not available. Meant for DataFusion, which tracks its
     /// operators' memory itself and so needs no `Reservation`.
     pub fn try_grow(&self, bytes: usize) -> bool {
-        let fits = self.0.reserved.fetch_add(bytes, Relaxed) + bytes <= self.0.memory_bytes;
-        if !fits {
-            self.shrink(bytes);
-        }
-        fits
+        let grown = |reserved: usize| {
+            reserved.checked_add(bytes).filter(|wanted| self.0.admits(bytes, |capacity| *wanted <= capacity))
+        };
+        self.0.reserved.fetch_update(Relaxed, Relaxed, grown).is_ok()
     }
 
     /// Charges the pool with `bytes` that are already allocated, even if that exceeds the pool's limit.
@@ -140,14 +169,17 @@ pub struct Reservation {
     floor: usize,
     /// The bytes that this reservation has taken from the pool. Its holder may use `floor` more bytes than this.
     granted: usize,
+    used: OperatorMemory,
 }
 
 impl Reservation {
     /// Resizes the reservation to `bytes` in total. Shrinking always succeeds. A reservation can grow to at most half
-    /// of the pool memory that other reservations do not hold. Beyond that, returns false, and the caller must spill to
-    /// disk.
+    /// of the pool memory that other reservations do not hold, and the pool shrinks while the process is short of
+    /// memory. Beyond that, returns false, and the caller must spill to disk. Either way `bytes` count as
+    /// [`OperatorMemory`].
     #[inline]
     pub fn try_resize(&mut self, bytes: usize) -> bool {
+        self.used.set(bytes);
         let needed = bytes.saturating_sub(self.floor);
         (needed <= self.granted && self.granted - needed < self.floor) || self.resize_grant(needed)
     }
@@ -158,7 +190,8 @@ impl Reservation {
         let mut reserved = pool.reserved.load(Relaxed);
         loop {
             let others = reserved - self.granted;
-            if wanted > self.granted && wanted > pool.memory_bytes.saturating_sub(others) / 2 {
+            let fits = |capacity: usize| wanted <= capacity.saturating_sub(others) / 2;
+            if wanted > self.granted && !pool.admits(wanted - self.granted, fits) {
                 return false;
             }
             match pool.reserved.compare_exchange_weak(reserved, others + wanted, Relaxed, Relaxed) {
@@ -186,6 +219,14 @@ impl Drop for Reservation {
     }
 }
 
+/// The place and the checksum of one write to a [`SpillFile`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Extent {
+    offset: u64,
+    bytes: usize,
+    checksum: u32,
+}
+
 /// An append-only temporary file without a buffer. It counts against the disk quota until it is dropped.
 #[derive(Debug)]
 pub struct SpillFile {
@@ -195,31 +236,47 @@ pub struct SpillFile {
 }
 
 impl SpillFile {
-    /// Appends `bytes` and returns their offset. Fails with 53100 if the disk is full or the quota is exhausted.
-    pub fn append(&mut self, bytes: &[u8]) -> SqlResult<u64> {
+    /// Appends `bytes`. Fails with 53100 if the disk is full or the quota is exhausted, and with 58030 on another I/O
+    /// error.
+    pub fn append(&mut self, bytes: &[u8]) -> SqlResult<Extent> {
         let (pool, offset, length) = (&self.space.0, self.bytes, bytes.len() as u64);
         let written = pool.written.fetch_add(length, Relaxed);
         if written / DISK_CHECK_BYTES != (written + length) / DISK_CHECK_BYTES
-            && self.file.free_bytes().map_err(disk_full)? < DISK_RESERVE_BYTES + length
+            && self.file.free_bytes().map_err(write_error)? < DISK_RESERVE_BYTES + length
         {
             return Err(disk_full(format!("Temporary files leave {DISK_RESERVE_BYTES} bytes of their disk free.")));
         }
         let result = match pool.on_disk.fetch_add(length, Relaxed) + length > pool.disk_bytes {
             true => Err(disk_full(format!("The temporary files of a node may have {} bytes.", pool.disk_bytes))),
-            false => self.file.append(offset, bytes).map_err(disk_full),
+            false => self.file.append(offset, bytes).map_err(write_error),
         };
         if let Err(error) = result {
             pool.on_disk.fetch_sub(length, Relaxed);
             return Err(error);
         }
         self.bytes += length;
-        Ok(offset)
+        Ok(Extent { offset, bytes: bytes.len(), checksum: crc32fast::hash(bytes) })
     }
 
-    /// Fills `out` with the bytes at `offset`. Fails with XX000 on an I/O error.
-    pub fn read_at(&self, offset: u64, out: &mut [u8]) -> SqlResult<()> {
-        let failed = |error| SqlError::internal(format!("could not read from a temporary file: {error}"));
-        self.file.read_at(offset, out).map_err(failed)
+    /// Replaces `out` with the bytes of one write. Fails with XX001 if the file was changed or truncated, and with 58030
+    /// on an I/O error.
+    pub fn read(&self, extent: Extent, out: &mut Vec<u8>) -> SqlResult<()> {
+        out.resize(extent.bytes, 0);
+        let reason = match self.file.read_at(extent.offset, out) {
+            Ok(()) if crc32fast::hash(out) == extent.checksum => return Ok(()),
+            Ok(()) => "have a wrong checksum",
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => "are missing",
+            Err(error) => {
+                return Err(SqlError::new(
+                    SqlState::IO_ERROR,
+                    format!("could not read from a temporary file: {error}"),
+                ));
+            }
+        };
+        tracing::error!(offset = extent.offset, bytes = extent.bytes, "bytes of a temporary file {reason}");
+        Err(SqlError::new(SqlState::DATA_CORRUPTED, "a temporary file is damaged")
+            .with_detail(format!("The {} bytes at offset {} {reason}.", extent.bytes, extent.offset))
+            .with_hint("No stored data is affected. Try again, and check the disk."))
     }
 
     /// Returns the file's length in bytes.
@@ -231,7 +288,17 @@ impl SpillFile {
 impl Drop for SpillFile {
     fn drop(&mut self) {
         self.space.0.on_disk.fetch_sub(self.bytes, Relaxed);
-        self.space.count_files(1, self.bytes);
+        if let Some(account) = &self.space.1 {
+            account.counters.add(Counter::TemporaryFiles, account.database, 1);
+            account.counters.add(Counter::TemporaryBytes, account.database, self.bytes);
+        }
+    }
+}
+
+fn write_error(error: io::Error) -> SqlError {
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge => disk_full(error),
+        _ => SqlError::new(SqlState::IO_ERROR, format!("could not write to a temporary file: {error}")),
     }
 }
 
@@ -267,12 +334,12 @@ mod tests {
     #[test]
     fn files_share_the_quota_until_they_are_dropped() {
         let space = SpillSpace::with_quota(0, 5);
-        let (mut first, mut second, mut read) = (space.file().unwrap(), space.file().unwrap(), [0; 2]);
+        let (mut first, mut second, mut read) = (space.file().unwrap(), space.file().unwrap(), Vec::new());
         first.append(b"abc").unwrap();
         assert!(second.append(b"def").is_err());
         drop(first);
-        assert_eq!(second.append(b"ghi").unwrap(), 0);
-        second.read_at(1, &mut read).unwrap();
-        assert_eq!(&read, b"hi");
+        let extent = second.append(b"ghi").unwrap();
+        second.read(extent, &mut read).unwrap();
+        assert_eq!(read, b"ghi");
     }
 }

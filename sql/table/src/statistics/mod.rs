@@ -400,6 +400,16 @@ impl Statistics {
         }
     }
 
+    /// Evicts the statistics of the tables that are not in `catalog`, the catalog of all databases.
+    pub fn evict_dropped(&self, catalog: &CatalogSnapshot) {
+        let stored = BTreeSet::from_iter(catalog.tables().map(|table| table.storage_id));
+        let cache = &mut *self.cache.lock();
+        for id in Vec::from_iter(cache.entries.iter().map(|(id, _)| *id).filter(|id| !stored.contains(id))) {
+            cache.bytes -= cache.entries.pop(&id).map_or(0, |entry| entry.bytes());
+        }
+        catalog::aging_cache::shrink_to_fit(&mut cache.entries);
+    }
+
     /// Runs ANALYZE: reads all committed rows of a table, and stores its statistics. An automatic analysis is listed
     /// among the node's background jobs. Returns warnings about statistics objects that could not be computed.
     /// `evaluator` computes the expressions of the table's indexes, which are left out if it is `None`.

@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 use kv::{Client, SortedRun, SortedRunBuilder};
 
 use super::Target;
-use crate::spill::{SpillFile, SpillSpace};
+use crate::spill::{Extent, SpillFile, SpillSpace};
 
 /// The maximum size, in bytes, of a chunk of keys that is sorted in memory. It is limited because the statement cannot
 /// be cancelled during that sort.
@@ -126,8 +126,7 @@ impl Loader {
 /// A part of a sorted run in the temporary file.
 struct Piece {
     first_key: Bytes,
-    offset: u64,
-    bytes: usize,
+    extent: Extent,
 }
 
 /// Sorted runs in one temporary file.
@@ -145,12 +144,10 @@ impl Runs {
     }
 
     fn add(&mut self, mut run: SortedRun, piece_bytes: usize) -> SqlResult<()> {
-        self.file.append(run.bytes())?;
         let mut largest = 0;
         while let Some(first_key) = run.first_key().map(Bytes::copy_from_slice) {
             let (piece, rest) = run.split(|_, bytes| bytes <= piece_bytes);
-            let offset = self.pieces.last().map_or(0, |last| last.offset + last.bytes as u64);
-            self.pieces.push(Piece { first_key, offset, bytes: piece.bytes().len() });
+            self.pieces.push(Piece { first_key, extent: self.file.append(piece.bytes())? });
             (largest, run) = (largest.max(piece.bytes().len()), rest);
         }
         self.merge_bytes += largest;
@@ -185,8 +182,8 @@ impl Merge {
         }
         let mut rows = std::mem::take(&mut self.held);
         while let Some(piece) = self.unread.pop() {
-            let mut packed = vec![0; piece.bytes];
-            self.file.read_at(piece.offset, &mut packed)?;
+            let mut packed = Vec::new();
+            self.file.read(piece.extent, &mut packed)?;
             SortedRun::parse(packed.into())
                 .map_err(SqlError::internal)?
                 .rows()

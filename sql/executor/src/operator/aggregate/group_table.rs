@@ -61,12 +61,12 @@ impl GroupTable {
         if is_new {
             self.groups.push(node, row, execution)?;
         }
-        self.groups.advance(group, node, row, execution)?;
+        // Reserve before the aggregates advance, because a user's transition function checks the statement's memory.
         if !self.reservation.try_resize(self.numbers.bytes() + self.groups.bytes()) {
             (self.overflow, self.groups.is_full) = (Some(Sorter::new(&execution.state.spill, None)), true);
             execution.record(node.header, |measured| measured.has_spilled = true);
         }
-        Ok(())
+        self.groups.advance(group, node, row, execution)
     }
 
     /// Returns the next complete group; `None` at the end. May overwrite the input's registers (value slots).
