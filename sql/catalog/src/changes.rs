@@ -54,6 +54,9 @@ pub struct CatalogChanges {
     pub namesakes: BTreeSet<u32>,
     /// Versions of the table descriptors and object descriptors that the changes started from, by id.
     pub expected: BTreeMap<u32, u64>,
+    /// The committed descriptors from which those in `put` were derived, by id. They are the base of the three-way
+    /// merge with concurrent changes of the same tables. A table that is not listed is not merged.
+    pub base_tables: BTreeMap<u32, Table>,
 }
 
 fn conflict(what: &str) -> SqlError {
@@ -141,9 +144,21 @@ impl CatalogChanges {
             .chain(self.protections.iter().map(|(key, change)| Record::Protection(*key, change.after.clone())))
     }
 
-    /// Merges this transaction's role changes with those that other transactions have committed in `newest`. If they
-    /// conflict, does nothing; the transaction's commit then fails.
-    pub fn rebase_roles(&mut self, newest: &CatalogSnapshot) {
+    /// Merges this transaction's changes of tables and roles with those that other transactions have committed in
+    /// `newest`. What conflicts stays as it is; the transaction's commit then fails.
+    pub fn rebase(&mut self, newest: &CatalogSnapshot) {
+        for ours in &mut self.put {
+            let is_changed = |theirs: &&Table| self.expected.get(&ours.id) != Some(&theirs.version);
+            let Some(theirs) = newest.by_id(ours.id).filter(is_changed) else { continue };
+            // A merge that has failed is not tried again: the transaction may go on to write rows, and would not add
+            // them to the other side's indexes.
+            let base = self.base_tables.remove(&ours.id);
+            if let Some(merged) = base.and_then(|base| crate::table_merge::merge(&base, ours, theirs)) {
+                self.expected.insert(ours.id, theirs.version);
+                self.base_tables.insert(ours.id, Arc::clone(theirs));
+                *ours = Arc::new(merged);
+            }
+        }
         if let (Some(base), Some(ours)) = (&self.base_roles, &self.roles)
             && base.version < newest.roles().version
             && let Some(merged) = crate::role_merge::merge(base, ours, newest.roles())

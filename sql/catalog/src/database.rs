@@ -160,7 +160,7 @@ impl CatalogChanges {
         }
         let named = |schema: &str| stored(database, schema);
         let mut changes = self.clone();
-        for known in changes.put.iter_mut().chain(&mut changes.dropped) {
+        for known in changes.put.iter_mut().chain(&mut changes.dropped).chain(changes.base_tables.values_mut()) {
             *known = table(known, &named(&known.schema));
         }
         changes.put_sequences.iter_mut().for_each(|known| *known = sequence(known, &named(&known.schema)));

@@ -50,7 +50,8 @@ fn merge_values<T: PartialEq>([base, ours, theirs]: [T; 3]) -> Option<T> {
     if ours == base { Some(theirs) } else { (theirs == base || theirs == ours).then_some(ours) }
 }
 
-fn merge_maps<K: Ord + Clone, V: PartialEq + Clone>(sides: [&BTreeMap<K, V>; 3]) -> Option<BTreeMap<K, V>> {
+/// Merges the maps `[base, ours, theirs]`, or returns `None` if both sides changed one entry differently.
+pub(crate) fn merge_maps<K: Ord + Clone, V: PartialEq + Clone>(sides: [&BTreeMap<K, V>; 3]) -> Option<BTreeMap<K, V>> {
     let mut merged = BTreeMap::new();
     for key in sides[1].keys().chain(sides[2].keys()) {
         if let Some(value) = merge_values(sides.map(|side| side.get(key)))? {
@@ -62,7 +63,10 @@ fn merge_maps<K: Ord + Clone, V: PartialEq + Clone>(sides: [&BTreeMap<K, V>; 3])
 
 /// Merges the lists `[base, ours, theirs]` by key, or returns `None` on a conflict. The result has the order of
 /// `theirs`, followed by the new entries of `ours`.
-fn merge_lists<K: Ord + Clone, V: PartialEq + Clone>(sides: [&[V]; 3], key: impl Fn(&V) -> K) -> Option<Vec<V>> {
+pub(crate) fn merge_lists<K: Ord + Clone, V: PartialEq + Clone>(
+    sides: [&[V]; 3],
+    key: impl Fn(&V) -> K,
+) -> Option<Vec<V>> {
     let maps: [BTreeMap<K, &V>; 3] = sides.map(|side| side.iter().map(|entry| (key(entry), entry)).collect());
     let mut merged = merge_maps(maps.each_ref())?;
     Some(sides[2].iter().chain(sides[1]).filter_map(|entry| merged.remove(&key(entry))).cloned().collect())

@@ -380,6 +380,10 @@ impl rupg_func::Session for Runtime<'_> {
     fn interrupted(&self) -> Result<()> {
         self.host.interrupted()
     }
+    fn randomness(&self) -> Option<&RefCell<rupg_func::Randomness>> {
+        self.host.note_random_use();
+        None
+    }
     fn strong_random(&self, buffer: &mut [u8]) {
         getrandom::fill(buffer).expect("the system gives random bytes");
     }

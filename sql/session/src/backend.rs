@@ -391,6 +391,15 @@ impl Backend {
         }
     }
 
+    pub(crate) fn notice_count(&self) -> usize {
+        self.notices.lock().len()
+    }
+
+    /// Drops the queued notices, except for the first `count`.
+    pub(crate) fn truncate_notices(&self, count: usize) {
+        self.notices.lock().truncate(count);
+    }
+
     pub(crate) fn take_notices(&self) -> Vec<SqlError> {
         std::mem::take(&mut self.notices.lock())
     }
@@ -571,9 +580,9 @@ impl Backend {
         self.activity.lock().slots.temporary.contains(name)
     }
 
-    /// Gives up the session's temporary slots, which then count as dropped.
-    pub(crate) fn end_temporary_slots(&self) {
-        self.activity.lock().slots.temporary.clear();
+    /// Gives up the session's temporary slots, which then count as dropped. Returns whether there were any.
+    pub(crate) fn end_temporary_slots(&self) -> bool {
+        !std::mem::take(&mut self.activity.lock().slots.temporary).is_empty()
     }
 
     /// Records the progress of the session's replication stream.

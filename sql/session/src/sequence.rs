@@ -17,7 +17,7 @@
 //! mode locally, without a message to another node.
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{BTreeMap, VecDeque},
     fmt,
     num::NonZeroUsize,
     sync::{
@@ -33,6 +33,7 @@ use catalog::{
     descriptor::TEMPORARY,
     error::{SqlError, SqlResult, SqlState},
     sequence::Sequence,
+    shared_map::SharedMap,
     store,
     table_locks::Mode,
 };
@@ -170,11 +171,18 @@ pub(crate) struct LockOwner {
     pub tables: Arc<TableLocks>,
 }
 
+/// What `currval` and `lastval` return in a session. A copy costs O(1).
+#[derive(Clone, Default)]
+pub(crate) struct CurrentValues {
+    /// The `currval` of each sequence, by its id.
+    values: SharedMap<u32, i64>,
+    /// The id of the sequence of the last `nextval`.
+    last: Option<u32>,
+}
+
 #[derive(Default)]
 struct SessionValues {
-    /// The `currval` of each sequence, by its id.
-    values: HashMap<u32, i64>,
-    last: Option<u32>,
+    current: CurrentValues,
     /// The sequence values that the running statement has reserved in advance, by sequence id.
     ahead: BTreeMap<u32, (Sequence, VecDeque<i64>)>,
 }
@@ -268,8 +276,8 @@ impl Sequences {
         }
         if let Some(last) = values.last() {
             let mut seen = self.seen.lock();
-            seen.values.insert(sequence.id, *last);
-            seen.last = Some(sequence.id);
+            seen.current.values.insert(sequence.id, *last);
+            seen.current.last = Some(sequence.id);
         }
         Ok(values)
     }
@@ -321,7 +329,7 @@ impl Sequences {
 
     /// Implements `currval`. Fails with 55000 if the session has not called `nextval` on this sequence yet.
     pub fn current(&self, sequence: &Sequence) -> SqlResult<i64> {
-        self.seen.lock().values.get(&sequence.id).copied().ok_or_else(|| {
+        self.seen.lock().current.values.get(&sequence.id).copied().ok_or_else(|| {
             not_yet(format!("currval of sequence \"{}\" is not yet defined in this session", sequence.name))
         })
     }
@@ -329,7 +337,7 @@ impl Sequences {
     /// Returns the sequence whose current value `lastval` gives. Fails with 55000 if the session has not called
     /// `nextval` yet, or if the sequence of its last call has been dropped.
     pub fn last(&self, catalog: &CatalogSnapshot) -> SqlResult<Sequence> {
-        let last = self.seen.lock().last.and_then(|id| catalog.sequence(id)).cloned();
+        let last = self.seen.lock().current.last.and_then(|id| catalog.sequence(id)).cloned();
         last.ok_or_else(|| not_yet("lastval is not yet defined in this session".to_owned()))
     }
 
@@ -341,9 +349,19 @@ impl Sequences {
         self.seen.lock().ahead.remove(&sequence.id);
         self.pools.set(sequence, value, called).await?;
         if called {
-            self.seen.lock().values.insert(sequence.id, value);
+            self.seen.lock().current.values.insert(sequence.id, value);
         }
         Ok(value)
+    }
+
+    /// Returns what `currval` and `lastval` give now.
+    pub(crate) fn current_values(&self) -> CurrentValues {
+        self.seen.lock().current.clone()
+    }
+
+    /// Makes `currval` and `lastval` give `values` again. The sequences themselves do not go back.
+    pub(crate) fn restore(&self, values: &CurrentValues) {
+        self.seen.lock().current = values.clone();
     }
 
     /// Clears the session's sequence state, for DISCARD SEQUENCES.

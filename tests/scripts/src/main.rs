@@ -1,4 +1,4 @@
-//! Runs the scripts of `tests/slt`, `tests/psql` and `tests/schedules`: one test for each file and engine.
+//! Runs the scripts of `tests/slt`, `tests/psql`, `tests/schedules` and `tests/races`: one test per file and engine.
 //!
 //! A test is named `ENGINE::SUITE::FILE`, such as `flaredb::slt::pg_keys`, and starts with an empty server of its own.
 //! PostgreSQL is the reference: with `UPDATE_GOLDENFILES=1` its tests write their answers into the files.
@@ -6,6 +6,7 @@
 
 mod engine;
 mod psql;
+mod races;
 mod schedules;
 mod slt;
 
@@ -31,11 +32,16 @@ enum Suite {
     Slt,
     Psql,
     Schedules,
+    Races,
 }
 
 /// Each suite with its folder under `tests` and the extension of its scripts.
-const SUITES: [(Suite, &str, &str); 3] =
-    [(Suite::Slt, "slt", "slt"), (Suite::Psql, "psql", "sql"), (Suite::Schedules, "schedules", "txt")];
+const SUITES: [(Suite, &str, &str); 4] = [
+    (Suite::Slt, "slt", "slt"),
+    (Suite::Psql, "psql", "sql"),
+    (Suite::Schedules, "schedules", "txt"),
+    (Suite::Races, "races", "txt"),
+];
 
 fn main() {
     let arguments = Arguments::from_args();
@@ -77,6 +83,7 @@ fn run(engine: Engine, suite: Suite, file: &Path) -> Vec<String> {
         Suite::Slt => runtime.block_on(slt::run(&instance, file)),
         Suite::Psql => psql::run(&instance, file),
         Suite::Schedules => runtime.block_on(schedules::run(&instance, file)),
+        Suite::Races => runtime.block_on(races::run(&instance, file)),
     }
 }
 

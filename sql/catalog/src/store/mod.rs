@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   table 1  descriptors    table id u32       → descriptor (record.rs)
-//!   table 2  names          unused; older backups have rows
+//!   table 2  names          only locked; older backups have rows
 //!   table 3  counters       counter u32        → u64: 0 catalog version, 1 next id, 2 restored backup, 3 last role oid
 //!   table 4  garbage        storage id u32     → gateway id              dropped rows, see `garbage`
 //!   table 5  sequences      sequence id u32    → descriptor (record.rs)
@@ -24,7 +24,7 @@
 //! ```
 //!
 //! Every DDL transaction locks and writes the catalog version, so DDL commits are serialized. DDL also locks the tables
-//! that it changes, so their descriptors can change concurrently only if such a lock was lost, which fails with 40001.
+//! that it changes, but several may create indexes on one table. Such changes are merged; other conflicts fail with 40001.
 //! Ids are allocated in a separate transaction, and are not reused if the DDL rolls back.
 
 pub mod garbage;
@@ -110,6 +110,11 @@ pub fn id_key(table: u32, id: u32) -> Bytes {
 /// The key of an object's owner, privileges and policies.
 pub fn protection_key((database, oid): crate::protection::ProtectionKey) -> Bytes {
     [&id_key(PROTECTIONS, database)[..], &oid.to_be_bytes()].concat().into()
+}
+
+/// The key that a transaction locks, but never writes, while it adds a function or an operator with this name.
+pub fn name_key(database: u32, schema: &str, name: &str) -> Bytes {
+    [&id_key(NAMES, database)[..], schema.as_bytes(), b"\0", name.as_bytes()].concat().into()
 }
 
 /// Builds the error for a corrupt catalog (XX001).
@@ -283,14 +288,14 @@ pub async fn write(
         table_locks::put(txn, table, &holders)?;
     }
     if newest == known.version {
-        changes.rebase_roles(known);
+        changes.rebase(known);
         changes.check(known)?;
     } else {
         let catalog = catch_up(&client.begin().await?, known).await?;
         if catalog.version != newest {
             return Err(SqlError::serialization("Another session changed the schema since the transaction began."));
         }
-        changes.rebase_roles(&catalog);
+        changes.rebase(&catalog);
         changes.check(&catalog)?;
         locked(txn, vec![journal::slot(newest + 1)]).await?;
     }

@@ -23,10 +23,13 @@ pub struct WriteState {
     pub row_count: u64,
     /// The number of rows that it has read from its input. Triggers and ON CONFLICT may have left some unwritten.
     pub input_rows: u64,
-    /// Allows optimistic execution: a statement that is safe to repeat takes no row locks, and lets the commit detect
-    /// conflicts and duplicates. The caller may set this only if it commits right after the statement. After a
-    /// serialization failure (40001) it must rerun the statement without this flag.
+    /// Whether the caller commits right after the statement. After a serialization failure (40001) it reruns the
+    /// statement without this flag, if it can.
     pub commit_follows: bool,
+    /// Allows optimistic execution: the statement takes no row locks, and lets the commit detect conflicts and
+    /// duplicates. The caller may set this only with `commit_follows`, and only if no function that the statement calls
+    /// can keep it from rerunning the statement.
+    pub is_repeatable: bool,
     /// Lets a plain INSERT finish without checking its unique keys for duplicates. The caller must then collect those
     /// keys with [`CarriedKeys::take_from`], and have them checked later.
     pub may_carry_keys: bool,

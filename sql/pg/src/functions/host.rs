@@ -133,6 +133,8 @@ pub trait Host {
     fn transaction_start(&self) -> Option<i64> {
         None
     }
+    /// Tells the session that a function is about to use the thread's generator of random numbers.
+    fn note_random_use(&self) {}
     /// Returns the session's current user and search path, or `None` if there is no session.
     fn authority(&self) -> Option<Arc<dyn Authority>>;
     /// Returns the session's current settings for parsing and formatting values. If `None`, the caller uses those in

@@ -347,6 +347,7 @@ pub const SESSIONS: &[&str] = &[
     "pg_xact_status",
     "row_security_active",
     "set_config",
+    "setseed",
     "shobj_description",
     "txid_current*",
     "txid_status",

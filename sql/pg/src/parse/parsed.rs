@@ -3,7 +3,11 @@
 use std::{ops::Range, sync::Arc};
 
 use rupg_common::{Error, Result, SqlState};
-use rupg_sql::{Lexer, nodes::Node, token};
+use rupg_sql::{
+    Lexer,
+    nodes::{Equal, Node},
+    token,
+};
 
 use crate::parse::{in_lists, newer_keywords, newer_syntax, number_syntax, tokens::Edits, walk::each_node};
 
@@ -53,6 +57,16 @@ pub fn parse(text: &str) -> Result<Vec<ParsedStatement>> {
     let quotes = Arc::new(quotes);
     let statements = parse_verbatim(&quoted).map_err(|error| quotes.locate(error))?;
     Ok(statements.into_iter().map(|parsed| ParsedStatement { quotes: Some(Arc::clone(&quotes)), ..parsed }).collect())
+}
+
+/// Returns whether PostgreSQL's grammar accepts both texts, and reads them as the same single statement.
+pub fn have_same_tree(text: &str, other: &str) -> bool {
+    let tree = |text: &str| match &mut rupg_sql::parse(text).ok()?.0[..] {
+        [Some(Node::RawStmt(raw))] => raw.stmt.take(),
+        _ => None,
+    };
+    number_syntax::check_constants(text).is_ok()
+        && tree(text).zip(tree(other)).is_some_and(|(one, other)| one.equal(&other))
 }
 
 fn parse_verbatim(text: &str) -> Result<Vec<ParsedStatement>> {

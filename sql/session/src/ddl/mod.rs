@@ -82,7 +82,10 @@ pub mod typed_table;
 mod upgrade;
 pub mod validate;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+};
 
 use catalog::{
     CatalogSnapshot, Object, Roles, Sequence, Table,
@@ -154,7 +157,7 @@ impl PendingDdl {
         if base.version == self.base_version {
             return;
         }
-        self.changes.rebase_roles(base);
+        self.changes.rebase(base);
         let mut catalog = self.changes.applied_to(base);
         catalog.private = true;
         self.indexed.iter().for_each(|(index, at)| catalog.index_from(*index, *at));
@@ -313,10 +316,13 @@ impl PendingDdl {
         let owned = |sequence: &&Sequence| sequence.owner.is_some_and(|owner| owner.table == table);
         self.catalog.sequences().filter(owned).cloned().collect()
     }
-    /// Records a table's version at its first change, so that the commit can detect a concurrent change.
+    /// Records a table's descriptor at its first change, so that the commit can detect and merge a concurrent change.
     fn expect(&mut self, table: u32) {
-        if let (Some(known), false) = (self.catalog.by_id(table), self.created.contains(&table)) {
-            self.changes.expected.entry(table).or_insert(known.version);
+        if let (Some(known), false) = (self.catalog.by_id(table), self.created.contains(&table))
+            && let Entry::Vacant(expected) = self.changes.expected.entry(table)
+        {
+            expected.insert(known.version);
+            self.changes.base_tables.insert(table, Arc::clone(known));
         }
     }
     fn discard(&mut self, storage_id: u32) {

@@ -15,7 +15,7 @@ use table::write::Target;
 
 use super::{Access, InsertPlan, KeyPlan, ModifyPlan, ReadPlan, Selection, access, returning::Projection};
 use crate::{
-    keyplan::{identity, returning::mark},
+    keyplan::{canonical, identity, returning::mark},
     scalar::{CompileError, Compiler, Scalar, StatementInputs, assignment},
     statement::{
         identifier::{folded, relation_name},
@@ -33,10 +33,15 @@ pub struct CompiledPlan {
 
 type Result<T> = std::result::Result<T, CompileError>;
 
-/// Compiles a simple statement to direct key accesses. Fails with `CompileError::Unknown` if the statement needs the
-/// planner and the executor.
-pub fn compile(statement: &Statement, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
-    match statement {
+/// Compiles a simple statement, which was parsed from `sql`, to direct key accesses. Fails with `CompileError::Unknown`
+/// if the statement needs the planner and the executor, or if PostgreSQL's grammar does not read `sql` as `statement`.
+pub fn compile(
+    sql: &str,
+    statement: &Statement,
+    catalog: &CatalogSnapshot,
+    params: StatementInputs,
+) -> Result<CompiledPlan> {
+    let compiled = match statement {
         _ if catalog.hides_builtins(&["now", "transaction_timestamp", "nextval"]) => Err(CompileError::Unknown),
         // Key plans convert between strings and other types without a look at the user's casts.
         _ if catalog.of_kind(pg::ObjectKind::Cast).any(|cast| cast.others == [pg::REPLACES_CONVERSION]) => {
@@ -47,7 +52,9 @@ pub fn compile(statement: &Statement, catalog: &CatalogSnapshot, params: Stateme
         Statement::Update(update) => update_rows(update, catalog, params),
         Statement::Delete(delete) => delete_rows(delete, catalog, params),
         _ => Err(CompileError::Unknown),
-    }
+    };
+    let is_declined = matches!(compiled, Err(CompileError::Unknown)) || !canonical::is_read_alike(sql, statement);
+    if is_declined { Err(CompileError::Unknown) } else { compiled }
 }
 
 /// Resolves a FROM item that is a plain user table, and returns it with its alias.
@@ -304,18 +311,6 @@ pub fn insert_table(insert: &Insert, catalog: &CatalogSnapshot) -> SqlResult<Tab
     table.check_collator_versions().map(|()| Table::clone(table))
 }
 
-/// Fails with 42601 for INSERT clauses of other SQL dialects, which the parser accepts.
-pub fn check_insert(insert: &Insert) -> SqlResult<()> {
-    let foreign = insert.or.is_some()
-        || insert.ignore
-        || insert.overwrite
-        || !insert.assignments.is_empty()
-        || insert.partitioned.is_some()
-        || insert.replace_into
-        || insert.priority.is_some();
-    if foreign { Err(SqlError::syntax("syntax error in INSERT")) } else { Ok(()) }
-}
-
 /// Returns a column's compiled DEFAULT, or NULL if it has none. Fails with 0A000 if the default comes from a sequence.
 pub fn default_scalar(table: &Table, at: usize) -> SqlResult<Scalar> {
     match (crate::scalar::default::of(table, at)?, &table.columns[at].default) {
@@ -325,7 +320,6 @@ pub fn default_scalar(table: &Table, at: usize) -> SqlResult<Scalar> {
 }
 
 fn insert_values(insert: &Insert, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
-    check_insert(insert)?;
     if insert.on.is_some() {
         return Err(CompileError::Unknown);
     }

@@ -8,12 +8,14 @@
 //!   INSERT INTO t VALUES ($1, now())         build the row from values and defaults, insert it
 //! ```
 //!
-//! `compile` builds a plan from a statement. A statement that it does not support runs in the executor instead. `run`
-//! executes plans. The literals of the simple protocol are turned into parameters first, so one plan serves all
+//! `compile` builds a plan from a statement. A statement that it does not support runs in the executor instead, and
+//! so does one that PostgreSQL's grammar reads differently (`canonical`). `run` executes plans.
+//! The literals of the simple protocol are turned into parameters first, so one plan serves all
 //! statements that differ only in literals. Key plans have no joins, grouping or subqueries.
 
 pub mod access;
 pub mod by_index;
+mod canonical;
 pub mod compile;
 pub mod explain;
 mod identity;

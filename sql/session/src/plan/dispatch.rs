@@ -52,7 +52,7 @@ impl StatementPlanner {
         // Parsing fails if a parameter has replaced a literal that the grammar requires.
         let Ok(Command::Sql(statement)) = parse_one(text) else { return None };
         self.count_run();
-        let compiled = compile::compile(&statement, catalog, StatementInputs::new(types, None)).ok()?;
+        let compiled = compile::compile(text, &statement, catalog, StatementInputs::new(types, None)).ok()?;
         let fits = compiled.params.len() == types.len() && is_permitted(&compiled.plan, catalog);
         let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
         (fits && !fires(&plan, catalog) && !shows_names(&plan) && check_materialized(&plan, catalog).is_ok())
@@ -128,7 +128,7 @@ impl StatementPlanner {
     ) -> SqlResult<StatementPlan> {
         self.count_run();
         let inputs = |types: &[PgType]| StatementInputs::new(types, Some(values::input_settings(options.facts)));
-        match compile::compile(statement, catalog, inputs(options.declared)) {
+        match compile::compile(sql, statement, catalog, inputs(options.declared)) {
             Ok(compiled) if is_permitted(&compiled.plan, catalog) => {
                 let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
                 check_materialized(&plan, catalog)?;

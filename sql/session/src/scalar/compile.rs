@@ -421,10 +421,13 @@ impl<'a> Compiler<'a> {
             return Err(CompileError::Unknown);
         }
         let as_type = |to: PgType| cast(typed(Scalar::Now, PgType::TimestampTz), to.plain(), CastContext::Explicit);
-        match name.as_str() {
-            "now" | "current_timestamp" | "transaction_timestamp" => Ok(typed(Scalar::Now, PgType::TimestampTz)),
-            "localtimestamp" => as_type(PgType::Timestamp),
-            "current_date" => as_type(PgType::Date),
+        let is_keyword = matches!(function.args, FunctionArguments::None);
+        match (name.as_str(), is_keyword) {
+            ("now" | "transaction_timestamp", false) | ("current_timestamp", true) => {
+                Ok(typed(Scalar::Now, PgType::TimestampTz))
+            }
+            ("localtimestamp", true) => as_type(PgType::Timestamp),
+            ("current_date", true) => as_type(PgType::Date),
             _ => Err(CompileError::Unknown),
         }
     }

@@ -87,6 +87,7 @@ impl Batch {
 
 impl Session {
     pub(super) async fn next_of_batch(&mut self, mut batch: Box<Batch>) -> SqlResult<Option<Step>> {
+        let checkpoint = self.checkpoint();
         while matches!(batch.stage, Stage::Holding) {
             let Some(queue) = batch.queue.take() else { return Ok(None) };
             match self.next_of_queue(queue).await {
@@ -97,10 +98,10 @@ impl Session {
                     batch.hold(step);
                 }
                 Ok(None) => batch.stage = Stage::Over(Ok(())),
-                Err(error) if error.is_retryable() && batch.retries < MAX_RETRIES => {
+                Err(error) if self.may_retry(&error) && batch.retries < MAX_RETRIES => {
                     self.gateway.count_retry();
                     self.end_implicit();
-                    self.notices.clear();
+                    self.rewind(&checkpoint);
                     let (clock, pause) = (Arc::clone(&self.gateway.config().clock), batch.pause);
                     let paused = guarded(self, async {
                         clock.sleep(pause).await;

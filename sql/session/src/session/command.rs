@@ -21,6 +21,7 @@ use super::{
     Session, TransactionStatus,
     evaluator::SessionEvaluator,
     portal::{Portal, PreparedStatement, RunningStatement, Tag, no_statement},
+    retry::Checkpoint,
     session_functions::is_transaction_mode,
     setting_descriptions::short_description,
     settings::{ROLE, SESSION_AUTHORIZATION, Settings},
@@ -450,7 +451,7 @@ impl Session {
         statement: SchemaStatement<'_>,
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        let mut retries = 0;
+        let (checkpoint, mut retries) = (self.checkpoint(), 0);
         loop {
             let result = match self.change_schema(statement, single).await {
                 Ok(tag) if single => self.commit().await.map(|()| tag),
@@ -458,9 +459,9 @@ impl Session {
             };
             match result {
                 Ok(tag) => return Ok(RunningStatement::done(tag)),
-                Err(error) if single && error.is_retryable() && retries < MAX_DDL_RETRIES => {
+                Err(error) if single && self.may_retry(&error) && retries < MAX_DDL_RETRIES => {
                     retries += 1;
-                    self.prepare_retry().await?;
+                    self.prepare_retry(&checkpoint).await?;
                 }
                 Err(error) => return Err(error),
             }
@@ -469,9 +470,9 @@ impl Session {
 
     /// Rolls back a schema change that has had a conflict, and pauses so that this node can learn of the other change.
     /// An immediate retry would conflict again.
-    pub(super) async fn prepare_retry(&mut self) -> SqlResult<()> {
+    pub(super) async fn prepare_retry(&mut self, checkpoint: &Checkpoint) -> SqlResult<()> {
         self.gateway.count_retry();
-        self.rollback();
+        self.rewind(checkpoint);
         let clock = Arc::clone(&self.gateway.config().clock);
         let pause = async {
             clock.sleep(std::time::Duration::from_millis(10)).await;
@@ -561,18 +562,23 @@ impl Session {
         statement: SchemaStatement<'_>,
         single: bool,
     ) -> SqlResult<&'static str> {
-        let notices = self.notices.len();
-        for _ in 0..MAX_DDL_RETRIES {
-            if let Some(tag) = self.try_change_schema(statement, single).await? {
-                return Ok(tag);
+        // Only what the attempts themselves do can keep the statement from being repeated.
+        let (checkpoint, had_effect) = (self.checkpoint(), std::mem::take(&mut self.transaction.has_lasting_effect));
+        let mut attempts = 1;
+        let changed = loop {
+            match self.try_change_schema(statement, single).await.transpose() {
+                Some(changed) => break changed,
+                None if attempts < MAX_DDL_RETRIES && !self.transaction.has_lasting_effect => attempts += 1,
+                None => break Err(SqlError::serialization("Other sessions changed the same objects.")),
             }
-            self.notices.truncate(notices);
-        }
-        Err(SqlError::serialization("Other sessions went on changing the privileges of the objects."))
+            self.discard_notices(&checkpoint);
+        };
+        self.transaction.has_lasting_effect |= had_effect;
+        changed
     }
 
     /// Makes one attempt to run a schema change, and returns its command tag. Returns `None` if another transaction has
-    /// changed the same owners or privileges meanwhile; the caller must then retry.
+    /// changed the same objects or privileges meanwhile; the caller must then retry.
     async fn try_change_schema(
         &mut self,
         statement: SchemaStatement<'_>,
@@ -617,7 +623,7 @@ impl Session {
         crate::ddl::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
         self.check_tables_not_in_use(ddl, (&*before, &pending), tag).boxed().await?;
-        if !self.lock_protections(&pending, tag).boxed().await? {
+        if !self.lock_records(&pending, tag).boxed().await? {
             return self.discard_changes(pending, &before).map(|()| None);
         }
         self.keep_changes(pending)?;

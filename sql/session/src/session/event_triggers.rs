@@ -101,15 +101,17 @@ impl Session {
             self.command_frame()?.executed.push(executed);
             return Ok(done);
         }
-        let (depth, mut retries) = (frames.len(), 0);
+        let (depth, checkpoint, mut retries) = (frames.len(), self.checkpoint(), 0);
         loop {
             self.transaction.routines.ddl_commands.push(CommandFrame { tag: command.tag, ..CommandFrame::default() });
             let result = self.run_between_events(portal, (&parsed, &command), single).await;
             self.transaction.routines.ddl_commands.truncate(depth);
             match result {
-                Err(error) if single && !command.is_concurrent && error.is_retryable() && retries < MAX_DDL_RETRIES => {
+                Err(error)
+                    if single && !command.is_concurrent && self.may_retry(&error) && retries < MAX_DDL_RETRIES =>
+                {
                     retries += 1;
-                    self.prepare_retry().await?;
+                    self.prepare_retry(&checkpoint).await?;
                 }
                 other => return other,
             }

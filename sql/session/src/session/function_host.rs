@@ -99,6 +99,14 @@ impl pg::Host for SessionHost<'_> {
             .then(|| self.session.borrow().shared_facts().transaction_start)
     }
 
+    fn note_random_use(&self) {
+        if let Ok(mut session) = self.session.try_borrow_mut()
+            && session.transaction.routines.is_seeded
+        {
+            session.note_lasting_effect();
+        }
+    }
+
     fn value_settings(&self) -> Option<ValueSettings> {
         let session = self.calls.has_requested.get().then(|| self.session.borrow())?;
         let format = &session.settings.format;
@@ -168,6 +176,7 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn set_value(&self, schema: &str, sequence: &str, value: i64, called: bool) -> pg::Result<i64> {
+        self.session.borrow_mut().note_lasting_effect();
         let (sequence, session) = (self.usable_sequence(schema, sequence, SequenceUse::Set)?, self.session.borrow());
         let value = self.guard.block_on(session.backend.sequences.set(&sequence, value, called)).flatten();
         value.inspect_err(|error| session.count_error(error)).map_err(outside)

@@ -73,12 +73,20 @@ impl Session {
         let configuration = value.filter(|_| is_configuration).map(|value| self.configuration(value)).transpose()?;
         self.apply_setting(name, configuration.as_deref().or(value), local)?;
         if let Some(value) = value.filter(|_| name.eq_ignore_ascii_case(SEED)) {
-            pg::AnalyzerCatalog::new().inquire(SETSEED, &[pg::Value::Float8(seed(value)?)], &[])?;
+            self.set_seed(seed(value)?)?;
         }
         if !local {
             self.settings.keep_after_frames(name);
         }
         value.into_iter().for_each(|value| self.note_ignored_setting(name, value));
+        Ok(())
+    }
+
+    /// Seeds `random`. Fails with 22023 unless `seed` is from -1 to 1.
+    pub(super) fn set_seed(&mut self, seed: f64) -> SqlResult<()> {
+        pg::AnalyzerCatalog::new().inquire(SETSEED, &[pg::Value::Float8(seed)], &[])?;
+        self.transaction.routines.is_seeded = true;
+        self.note_lasting_effect();
         Ok(())
     }
 
@@ -111,6 +119,7 @@ impl Session {
         if !is_default && self.backend.noted_settings.lock().insert(name.to_lowercase()) {
             let message = format!("parameter \"{}\" has no effect in FlareDB", name.to_lowercase());
             self.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+            self.note_lasting_effect();
         }
     }
 

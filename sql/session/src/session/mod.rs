@@ -21,6 +21,7 @@
 //! | `current_of` | WHERE CURRENT OF |
 //! | `execute_arguments` | the arguments of EXECUTE |
 //! | `run` | queries and DML, with their retries |
+//! | `retry` | what an attempt may leave behind before it is repeated |
 //! | `command` | everything else: SET, DDL, PREPARE … |
 //! | `identity` | the roles that the session acts as |
 //! | `utility` | utility statements that run without a plan, one file each |
@@ -84,6 +85,7 @@ mod record_functions;
 mod recording;
 mod regions;
 pub mod replication;
+mod retry;
 mod revalidate;
 mod run;
 mod savepoint;
@@ -218,7 +220,7 @@ impl Session {
             routines: Default::default(),
             active_queries: Vec::new(),
             fills: Default::default(),
-            was_ended_by_procedure: false,
+            has_lasting_effect: false,
             is_speculative: false,
             nextval_calls: 0,
             snapshot_catalog: None,

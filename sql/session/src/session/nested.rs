@@ -101,12 +101,14 @@ impl SessionHost<'_> {
 
     /// Takes a cursor's next row if that is stored. No query runs for it, so it changes nothing else in the session.
     fn next_stored_row(&self, name: &str, row: &mut Vec<Value>) -> pg::Result<bool> {
+        self.session.borrow_mut().note_portal_use(name);
         self.session.borrow_mut().next_stored_row(name, row).map_err(outside)
     }
 
     /// Runs `work`, which moves the cursor `name`, on behalf of a function.
     fn cursor_request<T>(&self, name: &str, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
         let query = self.session.borrow().cursor_query(name).map_err(outside)?;
+        self.session.borrow_mut().note_portal_use(name);
         self.query_request(&query, work)
     }
 }
@@ -325,6 +327,7 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn close_cursor(&self, name: &str) -> pg::Result<()> {
+        self.session.borrow_mut().note_portal_use(name);
         self.session.borrow_mut().drop_cursor(name).map_err(outside)
     }
 
@@ -408,7 +411,7 @@ impl Session {
         }
         self.checked()?;
         self.hold_cursors().await?;
-        self.transaction.was_ended_by_procedure = true;
+        self.note_lasting_effect();
         self.end_transaction(commit, chain).await?;
         self.open(false).map(drop)
     }

@@ -37,6 +37,8 @@ use crate::thread;
 pub(super) struct QueryOptions {
     /// The calling statement's snapshot, for a query of a function that is not VOLATILE.
     pub reader: Option<Reader>,
+    /// Whether the query takes a fresh snapshot at every isolation level, as a foreign key's action does.
+    pub reads_latest: bool,
     /// The enclosing function and trigger calls.
     pub scope: CallScope,
     /// How many rows the caller will ask for.
@@ -253,6 +255,8 @@ impl Session {
             self.usable(if query.writes { &query.tables } else { &query.locks }, &mut reader).await?;
             self.usable(&plan.locks, &mut reader).await.map(|()| (reader, filling))
         })??;
+        let is_outdated = options.reads_latest && self.isolation()?.keeps_snapshot();
+        let reader = if is_outdated { reader.at_fresh_snapshot() } else { reader };
         let fills = (filling.is_some() && query.writes).then(|| self.fills_with(&query, &reader));
         let spill = self.transaction.cumulative.spill.clone();
         let mut executor = Executor::new(Arc::clone(&plan.plan), parameters, reader.clone(), spill, options.demand);

@@ -153,7 +153,9 @@ impl Session {
                 (streamed, portal.is_streaming) = (Some(running), true);
                 break;
             }
-            running.executor.state.writes.commit_follows = single && !again && statement.queries.len() == 1;
+            let writes = &mut running.executor.state.writes;
+            writes.commit_follows = single && !again && statement.queries.len() == 1;
+            writes.is_repeatable = writes.commit_follows && self.is_repeatable(portal);
             let is_main = statement.main == Some(at);
             let keeps = shown == Some(at);
             self.fetch_rows(

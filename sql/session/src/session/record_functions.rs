@@ -18,6 +18,7 @@ impl SessionHost<'_> {
     pub(super) fn records(&self, name: &str, arguments: &[Value]) -> SqlResult<Rows> {
         if pg::SLOT_FUNCTIONS.iter().any(|(_, function, _)| *function == name) {
             super::nested_reads::note_observation();
+            self.session.borrow_mut().note_lasting_effect();
             return self.guard.block_on(Box::pin(self.session.borrow_mut().slot_records(name, arguments)))?;
         }
         let catalog = self.described_catalog();
@@ -50,7 +51,10 @@ impl SessionHost<'_> {
             }
             "pg_event_trigger_ddl_commands" => self.session.borrow().executed_commands(name),
             "pg_event_trigger_dropped_objects" => self.session.borrow().dropped_objects(name),
-            _ if name.starts_with("pg_logical_slot_") => self.slot_changes(name, arguments),
+            _ if name.starts_with("pg_logical_slot_") => {
+                self.session.borrow_mut().note_lasting_effect();
+                self.slot_changes(name, arguments)
+            }
             _ => Err(SqlError::unsupported(format!("the function {name}"))),
         }
     }

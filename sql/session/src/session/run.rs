@@ -95,7 +95,7 @@ impl Session {
         self.backend.runs(sql, now_us, self.settings.typed.log.lock_waits_after);
         self.backend.cancel.reset();
         self.backend.sequences.forget_ahead();
-        self.transaction.was_ended_by_procedure = false;
+        self.transaction.has_lasting_effect = false;
         self.transaction.nextval_calls = 0;
         self.transaction.routines.is_in_vacuum = false;
         self.transaction.routines.ddl_commands.clear();
@@ -119,12 +119,16 @@ impl Session {
         let single = last && matches!(self.transaction.state, State::Idle);
         let has_steps = matches!(portal.plan.kind, PlanKind::CreateAs(_))
             || portal.prepared.utility.as_ref().is_some_and(|statement| statement.has_steps());
-        let mut retries = if single && has_steps { STEP_RETRIES } else { 0 };
+        let (checkpoint, mut retries) = ((single && has_steps).then(|| Box::new(self.checkpoint())), 0);
         loop {
-            let started = self.start_command(portal, single).await;
-            match started.map_err(|error| self.snapshot().redacted(error)).inspect_err(|_| self.fail(single)) {
-                Err(error) if error.is_retryable() && retries > 0 => retries -= 1,
-                started => return started,
+            match (self.start_command(portal, single).await, &checkpoint) {
+                (Err(error), Some(checkpoint)) if self.may_retry(&error) && retries < STEP_RETRIES => {
+                    retries += 1;
+                    self.rewind(checkpoint);
+                }
+                (started, _) => {
+                    return started.map_err(|error| self.snapshot().redacted(error)).inspect_err(|_| self.fail(single));
+                }
             }
         }
     }
@@ -206,6 +210,7 @@ impl Session {
             let words: Vec<&str> = text.split_whitespace().take(2).collect();
             return Err(SqlError::unsupported(format!("{} in a function", words.join(" ").to_uppercase())));
         }
+        self.transaction.has_lasting_effect |= !super::retry::is_repeatable_command(&prepared.plan.kind);
         let running = self.start_command(&mut Portal::new(Arc::new(prepared), Vec::new()), false).await?;
         Ok(running.tag().and_then(|tag| tag.rsplit(' ').next()?.parse().ok()).unwrap_or(0))
     }
@@ -213,23 +218,26 @@ impl Session {
     /// Runs a query or DML statement. If it is a transaction of its own, it is retried after a conflict.
     async fn rows(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
         let single = last && matches!(self.transaction.state, State::Idle);
-        let (mut retries, mut pause) = (0, FIRST_PAUSE);
+        let (checkpoint, mut retries, mut pause) = (single.then(|| self.checkpoint()), 0, FIRST_PAUSE);
         loop {
             let error = match self.attempt(portal, single, retries > 0).await {
                 Ok(running) => return Ok(running),
                 Err(error) => self.snapshot().redacted(error),
             };
-            self.fail(single);
-            if std::mem::take(&mut self.transaction.is_speculative) && may_come_from_stale_row(&error) {
-                retries += 1;
-                continue;
-            }
+            let is_stale = std::mem::take(&mut self.transaction.is_speculative) && may_come_from_stale_row(&error);
             let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
-            let again = error.is_retryable() || (unknown && self.gateway.plant().has(Planted::RetryUnknownCommit));
-            if !single || !again || self.transaction.was_ended_by_procedure || retries == MAX_RETRIES {
-                return Err(error);
+            let again = self.may_retry(&error) || (unknown && self.gateway.plant().has(Planted::RetryUnknownCommit));
+            match &checkpoint {
+                Some(checkpoint) if is_stale || (again && retries < MAX_RETRIES) => self.rewind(checkpoint),
+                _ => {
+                    self.fail(single);
+                    return Err(error);
+                }
             }
             retries += 1;
+            if is_stale {
+                continue;
+            }
             self.gateway.count_retry();
             let clock = Arc::clone(&self.gateway.config().clock);
             guarded(self, async {

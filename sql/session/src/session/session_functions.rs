@@ -11,7 +11,7 @@ use catalog::{
 };
 use proto::wire::SignalRequest;
 
-use super::{Session, replication::slots, settings::Settings, transaction::State};
+use super::{Session, replication::slots, retry::is_repeatable_function, settings::Settings, transaction::State};
 use crate::{
     advisory::{AdvisoryRequest, Name, Scope},
     backend::Backend,
@@ -49,6 +49,10 @@ fn is_true(arguments: &[Datum], at: usize) -> bool {
 impl Session {
     /// Evaluates the built-in function `name`. Fails with 0A000 if it is not implemented.
     pub(super) async fn call(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+        let is_transactional_message = name == "pg_logical_emit_message" && is_true(arguments, 0);
+        if !is_repeatable_function(name) && !is_transactional_message {
+            self.note_lasting_effect();
+        }
         match name {
             "pg_notify" => {
                 let said = |at: usize| text(arguments, at).unwrap_or_default();
@@ -73,6 +77,7 @@ impl Session {
             }
             "current_query" => Ok(Datum::text(self.backend.current_query())),
             "current_setting" => self.current_setting(arguments),
+            "setseed" if let [Datum::Float8(seed)] = arguments => self.set_seed(*seed).map(|()| void()),
             "pg_client_encoding" => Ok(Datum::text(self.client_encoding().name())),
             "pg_blocking_pids" => Box::pin(self.blocking_pids(&arguments[0])).await,
             // ALTER SYSTEM takes effect at its commit, so nothing is left to reload.

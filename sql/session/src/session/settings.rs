@@ -729,6 +729,13 @@ impl Settings {
         let changed = Vec::from_iter((0..ROWS.len()).filter(|at| self.values.rows[*at] != values.0.rows[*at]));
         changed.into_iter().filter_map(|at| self.store(at, values.0.rows[at].clone())).collect()
     }
+    /// Removes the custom settings that `values` lacks. A rollback only empties them.
+    pub(super) fn remove_newer_than(&mut self, values: &Values) {
+        if self.values.own.len() > values.0.own.len() {
+            Arc::make_mut(&mut self.values).own.retain(|name, _| values.0.own.contains_key(name));
+            self.tell_extensions();
+        }
+    }
     /// Returns the schema names in `search_path`, including those of schemas that do not exist.
     pub(super) fn path(&self) -> &Arc<[String]> {
         &self.path

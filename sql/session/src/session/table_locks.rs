@@ -1,6 +1,6 @@
 //! LOCK TABLE, and waiting for tables that others have locked.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, FenceOutcome,
@@ -129,11 +129,12 @@ impl Session {
         !self.catalog.current().has(id)
     }
 
-    /// Locks the ownership and privilege records that a statement has changed, until the transaction ends.
+    /// Locks what a statement has changed and no table lock covers, until the transaction ends: ownership and privilege
+    /// records, objects such as types and functions, and the names of new functions and operators.
     ///
     /// Returns `false` if another transaction has changed one of them first. By then this node's catalog includes that
     /// change, so the caller can retry the statement at once.
-    pub(super) async fn lock_protections(&mut self, pending: &PendingDdl, tag: &str) -> SqlResult<bool> {
+    pub(super) async fn lock_records(&mut self, pending: &PendingDdl, tag: &str) -> SqlResult<bool> {
         let earlier = self.open(false)?.pending.clone();
         let mut changes = Vec::from_iter(&pending.changes.protections);
         changes.retain(|(key, _)| {
@@ -141,10 +142,24 @@ impl Session {
             id.is_none_or(|id| !self.is_own(id))
                 && earlier.as_ref().is_none_or(|earlier| !earlier.changes.protections.contains_key(*key))
         });
-        if changes.is_empty() {
+        let mut objects = Vec::from_iter(&pending.changes.put_objects);
+        objects.retain(|new| {
+            let old = earlier.as_ref().and_then(|earlier| earlier.catalog.object(new.id));
+            old.is_none_or(|old| !Arc::ptr_eq(old, new))
+        });
+        let (database, expected) = (self.backend.database.id, &pending.changes.expected);
+        let (altered, mut overloads): (Vec<_>, Vec<_>) =
+            objects.into_iter().partition(|new| expected.contains_key(&new.id));
+        overloads.retain(|new| matches!(new.kind, pg::ObjectKind::Function | pg::ObjectKind::Operator));
+        let mut keys = BTreeSet::from_iter(changes.iter().map(|(key, _)| store::protection_key(**key)));
+        let dropped_earlier = earlier.as_ref().map_or(0, |earlier| earlier.changes.dropped_objects.len());
+        let dropped = pending.changes.dropped_objects.get(dropped_earlier..).unwrap_or_default();
+        keys.extend(altered.iter().map(|new| &new.id).chain(dropped).map(|id| store::id_key(store::OBJECTS, *id)));
+        keys.extend(overloads.iter().map(|new| store::name_key(database, &new.schema, &new.name)));
+        if keys.is_empty() {
             return Ok(true);
         }
-        let keys = Vec::from_iter(changes.iter().map(|(key, _)| store::protection_key(**key)));
+        let keys = Vec::from_iter(keys);
         let (client, tables) = (self.gateway.client().clone(), Arc::clone(&self.transaction.tables));
         let txn = self.begun().await?;
         let lock = self.ask(tag).row_lock(kv::RowLockMode::Update);
@@ -153,8 +168,13 @@ impl Session {
             tables.reach_version(store::version(&client.begin().await?).await?).await
         })
         .await?;
-        let newest = self.catalog.current();
-        Ok(changes.iter().all(|(key, change)| newest.protections().get(*key) == change.before.as_ref()))
+        let (newest, own) = (self.catalog.current(), self.catalog.of(database));
+        let is_known =
+            |id: u32| pending.changes.namesakes.contains(&id) || pending.changes.dropped_objects.contains(&id);
+        Ok(changes.iter().all(|(key, change)| newest.protections().get(*key) == change.before.as_ref())
+            && altered.iter().all(|new| newest.object(new.id).map(|old| &old.version) == expected.get(&new.id))
+            && dropped.iter().all(|id| newest.has(*id))
+            && overloads.iter().all(|new| own.namesakes(new).all(is_known)))
     }
 
     /// Locks a table by its id.

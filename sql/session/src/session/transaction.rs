@@ -160,8 +160,9 @@ pub(super) struct Transaction {
     pub active_queries: Vec<Arc<CachedQuery>>,
     /// The tables that this transaction has created and that the running queries are writing to.
     pub fills: OpenFills,
-    /// Whether a procedure has run COMMIT or ROLLBACK during the current statement, which then must not be retried.
-    pub was_ended_by_procedure: bool,
+    /// Whether the client's current message has done something that a rollback does not undo, such as a procedure's
+    /// COMMIT. It then must not be retried.
+    pub has_lasting_effect: bool,
     /// Whether the running statement has computed its write from a row read from a follower, which may be outdated
     /// ([`Txn::get_speculative`]).
     pub is_speculative: bool,
@@ -189,6 +190,8 @@ pub(super) struct RoutineState {
     pub is_in_vacuum: bool,
     /// The running DDL commands, outermost first, if the database has event triggers.
     pub ddl_commands: Vec<super::event_triggers::CommandFrame>,
+    /// Whether the session has called `setseed`, so that each call of `random` changes what later ones return.
+    pub is_seeded: bool,
     /// The replication origin that the session has set up.
     pub origin: Option<Box<super::subscription::SessionOrigin>>,
 }
@@ -618,7 +621,7 @@ impl Session {
         if !self.transaction.active_queries.is_empty() {
             return;
         }
-        self.backend.end_temporary_slots();
+        self.transaction.has_lasting_effect |= self.backend.end_temporary_slots();
         let (State::Open(open), Some(modes)) = (&self.transaction.state, self.transaction.modes()) else { return };
         let explicit = open.explicit;
         match std::mem::replace(&mut self.transaction.state, State::Idle) {

@@ -7,7 +7,7 @@ use std::{
 };
 
 use catalog::{
-    FenceOutcome, Table, analyzer_catalog,
+    CatalogSnapshot, FenceOutcome, Table, analyzer_catalog,
     error::{SqlError, SqlResult},
     table_locks::Mode,
     types::{FormatSettings, values},
@@ -94,14 +94,17 @@ impl WriteBackend for SessionHost<'_> {
         let mut session = self.session.borrow_mut();
         let depth = session.settings.frames();
         session.enter_frame(&[], Some(statement.owner))?;
-        let query = session.locked_action(&statement)?;
         let parameters = statement.parameters.iter().map(|(datum, column_type)| values::value(datum, *column_type));
-        let options = QueryOptions { scope: self.scope.call.of_foreign_key_action(), ..QueryOptions::default() };
-        let mut running = session.start_query(&query, parameters.collect::<SqlResult<_>>()?, options)?;
-        running.executor.state.writes.queue = queue.take();
-        session.fetch_rows(&mut running, |_, _| Ok(true))?;
-        *queue = running.executor.state.writes.queue.take();
-        session.finish_query(&mut running)?;
+        let parameters = parameters.collect::<SqlResult<Vec<_>>>()?;
+        for query in session.locked_action(&statement)? {
+            let scope = self.scope.call.of_foreign_key_action();
+            let options = QueryOptions { scope, reads_latest: true, ..QueryOptions::default() };
+            let mut running = session.start_query(&query, parameters.clone(), options)?;
+            running.executor.state.writes.queue = queue.take();
+            session.fetch_rows(&mut running, |_, _| Ok(true))?;
+            *queue = running.executor.state.writes.queue.take();
+            session.finish_query(&mut running)?;
+        }
         session.leave_frames(depth);
         Ok(())
     }
@@ -122,15 +125,15 @@ impl WriteBackend for SessionHost<'_> {
 
 impl Session {
     /// Analyses the SQL statement that performs a foreign key action (such as ON DELETE CASCADE), or takes it from the
-    /// cache. Locks its table.
-    fn locked_action(&mut self, action: &foreign::Statement) -> SqlResult<Arc<CachedQuery>> {
+    /// cache. Returns it, or the statements that the child table's rules make of it, with their tables locked.
+    fn locked_action(&mut self, action: &foreign::Statement) -> SqlResult<Vec<Arc<CachedQuery>>> {
         let types = Vec::from_iter(action.parameters.iter().map(|(_, column_type)| column_type.pg_type.oid()));
         let is_it = |known: &Arc<CachedQuery>| *known.text() == action.text && known.statement().parameters() == types;
         loop {
             if let Some(known) = ACTIONS.with_borrow(|actions| actions.iter().find(|known| is_it(known)).cloned())
                 && self.lock_query(&known)?
             {
-                return Ok(known);
+                return Ok(vec![known]);
             }
             let catalog = self.snapshot();
             // A foreign key action is exempt from privilege checks and row security, so analyse it without a user.
@@ -141,8 +144,20 @@ impl Session {
                 own_types.filter(|object| object.extension.is_some()).map(|object| object.schema.clone()).collect();
             let facts = pg::SessionSnapshot { user: pg::User::default(), schemas, ..self.facts() };
             let parsed = pg::parse(&action.text)?.pop().ok_or_else(|| SqlError::internal("an empty action"))?;
-            let statement =
-                pg::Statement::new(&parsed, analyzer_catalog::of(&action.text, &catalog)?, &types, false, &facts)?;
+            let names = analyzer_catalog::of(&action.text, &catalog)?;
+            // The actions of rules are not exempt, so they are analysed for the current user: the child table's owner.
+            if catalog.has_rules(action.child)
+                && let as_owner = (pg::SessionSnapshot { schemas: facts.schemas.clone(), ..self.facts() })
+                && let Some((products, ..)) =
+                    pg::Statement::by_rules(&parsed, Arc::clone(&names), &types, false, &as_owner)?
+            {
+                let queries = rule_products(action, products, &catalog)?;
+                if queries.iter().try_fold(true, |all, query| SqlResult::Ok(all && self.lock_query(query)?))? {
+                    return Ok(queries);
+                }
+                continue;
+            }
+            let statement = pg::Statement::new(&parsed, names, &types, false, &facts)?;
             let query = CachedQuery::new(statement, Arc::clone(&action.text), &catalog)?;
             ACTIONS.with_borrow_mut(|actions| {
                 actions.retain(|known| !is_it(known));
@@ -150,8 +165,28 @@ impl Session {
                 actions.insert(0, Arc::clone(&query));
             });
             if self.lock_query(&query)? {
-                return Ok(query);
+                return Ok(vec![query]);
             }
         }
     }
+}
+
+/// Prepares the statements that rules have made of a foreign key action, each with whether it is the action's own.
+/// Fails with XX000 if none is, as PostgreSQL does, and with 0A000 if policies could hide children from it.
+fn rule_products(
+    action: &foreign::Statement,
+    products: Vec<(pg::Statement, bool)>,
+    catalog: &Arc<CatalogSnapshot>,
+) -> SqlResult<Vec<Arc<CachedQuery>>> {
+    let child = catalog.by_id(action.child).ok_or_else(|| SqlError::internal("an action without a table"))?;
+    if child.family.row_security {
+        return Err(SqlError::unsupported("a foreign key's action on a table with rules and row security"));
+    }
+    if products.iter().all(|(_, is_own)| !is_own) {
+        let message = format!("referential integrity query on \"{}\" gave unexpected result", child.name);
+        return Err(
+            SqlError::internal(message).with_hint("This is most likely due to a rule having rewritten the query.")
+        );
+    }
+    products.into_iter().map(|(statement, _)| CachedQuery::new(statement, Arc::clone(&action.text), catalog)).collect()
 }

@@ -175,7 +175,7 @@ impl Scanner<'_> {
             b'0'..=b'9' => self.number(),
             b'.' if self.peek(1).is_ascii_digit() => self.number(),
             b'-' if self.peek(1) == b'-' => {
-                self.skip_while(|byte| byte != b'\n');
+                self.skip_while(|byte| !matches!(byte, b'\n' | b'\r'));
                 None
             }
             b'/' if self.peek(1) == b'*' => {

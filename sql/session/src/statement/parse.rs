@@ -117,9 +117,6 @@ fn statement(parsed: &str, sql: &str) -> SqlResult<Command> {
         (Some(_), Some(_)) => return Err(several_commands()),
     };
     precedence::regroup(&mut one)?;
-    if let ast::Statement::Update(update) = &mut one {
-        update.assignments = single_assignments(std::mem::take(&mut update.assignments));
-    }
     if !locks.is_empty() {
         let query = row_lock::query_of(&mut one);
         let query = query.ok_or_else(|| SqlError::syntax("syntax error at or near \"FOR\""))?;
@@ -214,20 +211,6 @@ fn may_be_past(statement: &ast::Statement) -> bool {
             | ast::Statement::StartTransaction { .. }
             | ast::Statement::Set(ast::Set::SetTransaction { session: false, .. })
     )
-}
-
-/// Rewrites `SET (a, b) = (x, y)` to `SET a = x, b = y`. Other assignments are unchanged.
-fn single_assignments(assignments: Vec<ast::Assignment>) -> Vec<ast::Assignment> {
-    let single = |assignment: ast::Assignment| match (assignment.target, assignment.value) {
-        (ast::AssignmentTarget::Tuple(names), ast::Expr::Tuple(values)) if names.len() == values.len() => {
-            let pairs = names.into_iter().zip(values);
-            pairs
-                .map(|(name, value)| ast::Assignment { target: ast::AssignmentTarget::ColumnName(name), value })
-                .collect()
-        }
-        (target, value) => vec![ast::Assignment { target, value }],
-    };
-    assignments.into_iter().flat_map(single).collect()
 }
 
 /// Converts sqlparser's error to PostgreSQL's wording, with the position taken from its message.

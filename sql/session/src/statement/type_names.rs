@@ -52,7 +52,7 @@ pub fn column_type(data_type: &DataType) -> SqlResult<ColumnType> {
 }
 
 /// Resolves a type name with PostgreSQL's own grammar and built-in types. Fails with 42704 if it is unknown.
-fn of_postgresql(name: &str) -> SqlResult<ColumnType> {
+pub fn of_postgresql(name: &str) -> SqlResult<ColumnType> {
     let (oid, type_mod) = pg::io::named(name, &pg::SessionSnapshot::default())?;
     let pg_type = PgType::from_oid(oid).ok_or_else(|| undefined(name))?;
     Ok(ColumnType { pg_type, type_mod })

@@ -76,7 +76,7 @@ impl Operator for ModifyTableState {
         let (effects, is_root) = (node.effects, node.header.id == execution.plan.root.id);
         self.rows.rescan(Demand::All);
         self.is_only_write = writes(execution.plan).count() == 1;
-        self.is_optimistic = execution.state.writes.commit_follows
+        self.is_optimistic = execution.state.writes.is_repeatable
             && match node.kind {
                 WriteKind::Insert => writes(execution.plan).all(is_plain_insert),
                 WriteKind::Merge => false,

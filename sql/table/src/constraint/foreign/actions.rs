@@ -1,7 +1,8 @@
 //! The referential actions CASCADE, SET NULL and SET DEFAULT, which delete or update the children of a removed key.
 //!
 //! If no trigger or function could observe the difference, the children of many keys are changed in one batch.
-//! Otherwise one SQL statement runs for each key, as in PostgreSQL.
+//! Otherwise one SQL statement runs for each key, as in PostgreSQL. Both ways find the children at a fresh snapshot, at
+//! every isolation level, so neither can miss a child that another transaction has committed.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -22,11 +23,11 @@ use super::{at, exactly, merging, name_of, removed_keys};
 use crate::{
     constraint::{ConstraintEnforcer, Event, EventKind, EventQueue, RowChange},
     counters::Counter,
-    write::{ConflictCheck, Isolation, WriteOptions, target::Change},
+    write::{ConflictCheck, WriteOptions, target::Change},
 };
 
 /// The SQL statement that applies a referential action to the children of one key. It bypasses privileges and row
-/// security.
+/// security, and must run at a fresh snapshot.
 #[derive(Clone, Debug)]
 pub struct Statement {
     /// The SQL text of the referential action's statement.
@@ -35,6 +36,8 @@ pub struct Statement {
     pub parameters: Vec<(Datum, ColumnType)>,
     /// The oid of the child table's owner. BEFORE triggers run as that role.
     pub owner: u32,
+    /// The id of the child table.
+    pub child: u32,
 }
 
 /// The ON DELETE or ON UPDATE action of one foreign key, with the referencing table that it changes.
@@ -108,14 +111,15 @@ impl ConstraintEnforcer<'_> {
         let (root, declared) = catalog.declared_key(child, key);
         catalog.check_replica_identity(child, if own.deletes() { Operation::Delete } else { Operation::Update })?;
         // If `child` is a partition, the action may have to run on its partitioned table instead. That is so for an
-        // update, which may move rows between partitions, and if that table's statement triggers must fire.
-        let is_on_root = root.id != child.id && (!own.deletes() || self.fires_on_delete(root)?);
+        // update, which may move rows between partitions, and if that table's rules or statement triggers must fire.
+        let is_on_root =
+            root.id != child.id && (!own.deletes() || catalog.has_rules(root.id) || self.fires_on_delete(root)?);
         if !is_on_root && !self.needs_statement(own)? {
             return self.change_children(queue, own, &events, settings).await;
         }
-        if self.state.locking.isolation == Isolation::RepeatableRead {
-            // At REPEATABLE READ, the action's SQL statement would miss referencing rows committed after the snapshot.
-            // So first lock the latest referencing rows, which fails with 40001 if there is such a row.
+        if self.state.locking.isolation.keeps_snapshot() {
+            // The action's statement reads the latest rows, but must not change one that the transaction's snapshot
+            // lacks (PostgreSQL's crosscheck). Locking such a row fails with 40001.
             let mut children = self.children_of_removed(child, key, &events)?;
             while children.next_locked(&self.state.locking, own.lock_mode()).await?.is_some() {}
         }
@@ -153,11 +157,12 @@ impl ConstraintEnforcer<'_> {
             && analyzer_catalog::around(table, catalog)?.fires(table.id, WriteKind::Delete, &[]))
     }
 
-    /// Whether the action must run as SQL, because triggers, defaults, domains, generated columns or user-defined
-    /// functions are involved.
+    /// Whether the action must run as SQL, because triggers, rules, defaults, domains, generated columns or
+    /// user-defined functions are involved.
     fn needs_statement(&self, action: KeyAction<'_>) -> SqlResult<bool> {
         let child = action.child;
         Ok(match action.deletes() {
+            _ if self.state.catalog.has_rules(child.id) => true,
             true => {
                 (!child.expression_indexes.is_empty() && child.family.callable.has_session_expression())
                     || self.fires_on_delete(child)?
@@ -175,6 +180,7 @@ impl ConstraintEnforcer<'_> {
             queue.actions.push_back(Statement {
                 text: Arc::clone(&text),
                 owner,
+                child: action.child.id,
                 parameters: values.zip(types.clone().cycle()).collect(),
             });
         }
