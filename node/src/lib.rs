@@ -34,6 +34,7 @@ pub mod frames;
 pub mod gc;
 pub mod identity;
 pub mod kv_rpc;
+pub mod links;
 pub mod load;
 pub mod membership;
 pub mod node;

@@ -15,8 +15,8 @@ use proto::{
     ClusterId, PD_REGION, StoreId,
     wire::{
         self, AcceptRequest, AcceptResponse, FoundingRecord, HeartbeatRequest, HeartbeatResponse, KvRequest,
-        KvResponse, PdRequest, PdResponse, ProbeRequest, ProbeResponse, RaftFrame, RegionError, RegionStatus,
-        SnapshotHead, VerifyRequest, VerifyResponse,
+        KvResponse, PdRequest, PdResponse, PingRequest, PingResponse, ProbeRequest, ProbeResponse, RaftFrame,
+        RegionError, RegionStatus, SnapshotHead, VerifyRequest, VerifyResponse,
     },
 };
 use raftstore::{
@@ -34,6 +34,7 @@ use crate::{
     gc::{GcCounts, OldVersions, coordinator::GcCoordinator as GcRounds},
     identity::{Identity, UUID_LEN},
     kv_rpc::KvRpc,
+    links::{LinkMonitor, LinkStatus, Peers},
     load::LoadMeter,
     membership::FoundingOutcome,
     operator_steps::StepRunner,
@@ -106,6 +107,8 @@ pub struct Drivers {
     pub rpc: Arc<dyn NodeRpc>,
     /// Sends Raft messages and snapshots to other nodes.
     pub frames: Arc<dyn FrameSender>,
+    /// Routes around failed links. With `None`, all traffic is direct, and the store keeps its leaders without PD.
+    pub links: Option<Arc<LinkMonitor>>,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
     /// Spawns this node's background tasks.
@@ -213,6 +216,13 @@ impl Node {
         let record = self.membership.record().ok_or_else(no_record)?;
         let regions = record::regions(&record).map_err(StartError::Refused)?;
         let pd = self.find_pd(&record, &regions[0])?;
+        let cluster = ClusterId(record.cluster_id);
+        if let Some(links) = self.drivers.links.clone() {
+            // A new node may need a relay to register with PD.
+            let peers =
+                Peers { cluster, own_address: self.config.address.clone(), book: self.book.clone(), pd: pd.clone() };
+            self.drivers.spawn.spawn(Box::pin(links.run(peers, self.drivers.spawn.clone())));
+        }
         let store = match founded {
             FoundingOutcome::As(store) => {
                 let founded = Some(wire::ClusterVersion::at(record.cluster_version));
@@ -225,7 +235,7 @@ impl Node {
         bootstrap(&*engine, &*log, store, &regions)?;
         let store_config = StoreConfig { store, boot_id: self.membership.boot_id(), ..self.config.store.clone() };
         let (core, handle) = StoreCore::open(store_config, engine, log, self.drivers.clock.clone())?;
-        let cluster = ClusterId(record.cluster_id);
+        self.drivers.links.iter().for_each(|links| links.set_store(handle.clone()));
         let sender = Sender { cluster, store, uuid: self.membership.uuid(), boot_id: self.membership.boot_id() };
         let envelopes = FrameTransport::new(sender.clone(), self.book.clone(), self.drivers.frames.clone());
         let running = self.assemble(cluster, sender, record, regions, handle.clone(), pd)?;
@@ -485,6 +495,14 @@ impl Node {
     pub fn version(&self) -> &crate::NodeVersion {
         &self.drivers.version
     }
+    /// Returns the state of this node's link to each other store.
+    pub fn links(&self) -> Vec<LinkStatus> {
+        self.drivers.links.iter().flat_map(|links| links.statuses()).collect()
+    }
+    /// Returns whether `address` is the gRPC address of a store of this cluster.
+    pub fn is_store_address(&self, address: &str) -> bool {
+        self.book.stores().into_iter().any(|store| self.book.address(store).as_deref() == Some(address))
+    }
     /// The size and the free space of the store's disk.
     pub fn disk_space(&self) -> crate::DiskSpace {
         (self.drivers.disk)()
@@ -565,6 +583,11 @@ impl Node {
     /// record).
     pub fn accept(&self, request: AcceptRequest) -> AcceptResponse {
         self.membership.accept(request)
+    }
+
+    /// Answers another node's ping with the state of this node's links.
+    pub fn ping(&self, request: &PingRequest) -> PingResponse {
+        self.drivers.links.as_ref().map(|links| links.ping(request)).unwrap_or_default()
     }
 
     /// Answers a PD request, or refuses it if this node is not PD.

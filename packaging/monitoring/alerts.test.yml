@@ -19,6 +19,34 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'flaredb_up{job="flaredb",instance="a"}', values: 0x60}
+      - {series: 'flaredb_up{job="flaredb",instance="b"}', values: 1x60}
+    alert_rule_test:
+      - {alertname: FlareDBNodeNotReady, eval_time: 1m}
+      - alertname: FlareDBNodeNotReady
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, severity: critical}
+            exp_annotations:
+              summary: a runs but does not serve.
+              description: Its /readyz gives the reason, such as being cut off from the other nodes.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_link_relayed{job="flaredb",instance="a",store="3"}', values: 1x60}
+      - {series: 'flaredb_link_relayed{job="flaredb",instance="b",store="3"}', values: 0x60}
+    alert_rule_test:
+      - {alertname: FlareDBLinkFailed, eval_time: 1m}
+      - alertname: FlareDBLinkFailed
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, store: "3", severity: warning}
+            exp_annotations:
+              summary: The link from a to store 3 is down or slow.
+              description: Another node relays its traffic. Look at the network between the two.
+
+  - interval: 1m
+    input_series:
       - {series: 'up{job="flaredb",instance="a"}', values: 1x60}
       - {series: 'flaredb_pd_regions{job="flaredb",instance="a"}', values: 4 stale}
     alert_rule_test:

@@ -11,6 +11,22 @@ groups:
           summary: "{{ $labels.instance }} does not answer."
           description: Look at its log. Exit code 74 means that its disk failed.
 
+      - alert: FlareDBNodeNotReady
+        expr: flaredb_up == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} runs but does not serve."
+          description: Its /readyz gives the reason, such as being cut off from the other nodes.
+
+      - alert: FlareDBLinkFailed
+        expr: flaredb_link_relayed > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The link from {{ $labels.instance }} to store {{ $labels.store }} is down or slow."
+          description: Another node relays its traffic. Look at the network between the two.
+
       - alert: FlareDBNoPlacementDriver
         expr: count by (job) (up{job="flaredb"}) unless count by (job) (flaredb_pd_regions)
         for: 2m

@@ -51,6 +51,7 @@ struct Report {
     stopping: bool,
     room: DiskRoom,
     snapshots: Option<wire::SnapshotCounts>,
+    relayed_stores: Vec<u64>,
 }
 
 #[derive(Clone, Debug)]
@@ -247,6 +248,7 @@ impl Cluster {
             stopping: status.stopping,
             room: status.room(),
             snapshots: status.snapshots,
+            relayed_stores: status.relayed_stores.clone(),
         });
         self.median_offset_ms = self.median_offset();
         ReportOutcome::Taken
@@ -429,6 +431,7 @@ impl Cluster {
                 stopping: report.is_some_and(|r| r.stopping),
                 snapshots: report.and_then(|r| r.snapshots),
                 room: report.map_or(0, |r| r.room as i32),
+                relayed_stores: report.map(|r| r.relayed_stores.clone()).unwrap_or_default(),
                 load: led.map(|led| (&led.load).into()),
             }
         };

@@ -184,6 +184,8 @@ pub enum Planted {
     /// Injected bug: a merge's source region keeps advancing its resolved timestamp and serving follower reads,
     /// although the target may have taken it over.
     ResolveMerging,
+    /// Injected bug: a store that cannot reach PD keeps its leaderships.
+    LeadWithoutPd,
     /// Injected bug: a store whose disk is full or hangs does not transfer its leaderships away.
     LeadOnFullDisk,
 }

@@ -63,6 +63,8 @@ pub enum Event {
     SnapshotTaken(RegionId),
     /// The number of free bytes on the disk.
     DiskFree(u64),
+    /// Whether this store cannot reach PD although its peers can.
+    LacksPd(bool),
     /// Advances the resolved timestamp of these regions, for follower reads. The caller promises that no later proposal
     /// is visible at this timestamp; see [`crate::region::resolved_ts`].
     Resolve(Timestamp, Vec<(RegionId, Epoch)>),

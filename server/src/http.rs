@@ -108,7 +108,12 @@ async fn authorize(
 }
 
 async fn ready(State(server): State<Arc<Server>>) -> impl IntoResponse {
-    server.readiness().map(|()| "ok\n").map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")))
+    // A node with a failed link still serves, so it stays ready and names the link.
+    let note = |link: node::links::LinkStatus| {
+        Some(format!("the link to {} is down or slow: {} relays\n", link.peer, link.relay?))
+    };
+    let body = format!("ok\n{}", String::from_iter(server.node.links().into_iter().filter_map(note)));
+    server.readiness().map(|()| body).map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")))
 }
 
 async fn numbers(State(server): State<Arc<Server>>) -> impl IntoResponse {

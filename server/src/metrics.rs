@@ -32,6 +32,7 @@ fn render(look: Scrape, server: &Server) -> String {
     process(&look, server);
     statements(&look, server);
     storage(&look, server);
+    links(&look, &server.node.links());
     if let Some(counts) = server.node.pd_counts() {
         pd(&look, &counts);
     }
@@ -139,6 +140,25 @@ fn storage(look: &Scrape, server: &Server) {
         let values = Vec::from_iter(statistic.values.iter().map(|(family, value)| (vec![*family], *value)));
         look.gauges(statistic.name, statistic.help, &["cf"], &values);
     }
+}
+
+fn links(look: &Scrape, links: &[node::links::LinkStatus]) {
+    let stores = Vec::from_iter(links.iter().map(|link| link.peer.0.to_string()));
+    let labelled = || stores.iter().map(|store| vec![store.as_str()]).zip(links);
+    let relayed = Vec::from_iter(labelled().map(|(store, link)| (store, u64::from(link.relay.is_some()))));
+    look.gauges(
+        "link_relayed",
+        "1 while the link to a store is down or slow, and a peer relays.",
+        &["store"],
+        &relayed,
+    );
+    let latencies = labelled().map(|(store, link)| (store, link.latency.map(|latency| latency.as_secs_f64())));
+    look.seconds(
+        "link_latency_seconds",
+        "Mean round trip of the direct link, unless it is down.",
+        &["store"],
+        latencies,
+    );
 }
 
 fn pd(look: &Scrape, counts: &pd::Counts) {

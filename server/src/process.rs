@@ -20,13 +20,14 @@ use std::{
 use anyhow::Context;
 use columnar::{Limits, RowScan};
 use kv::Clock;
-use node::{DiskProbe, DiskSpace, Drivers, Node, NodeConfig, StoreThreads};
+use node::{DiskProbe, DiskSpace, Drivers, Node, NodeConfig, StoreThreads, links::LinkMonitor};
 use parking_lot::Mutex;
 use platform::{
     background,
     channels::Channels,
     clock::{SystemClock, Tasks, cpu_probe},
     data_dir::DataDir,
+    relay::Routes,
     tls::Tls,
 };
 use proto::{StoreId, wire::ClusterStatusResponse};
@@ -42,12 +43,8 @@ use crate::{
     http,
     pgwire::{ListenerConfig, Phase, SqlListener},
     preauth_limit,
-    rpc::{client::GrpcRpc, server, services::Services, streams::RaftStreams},
+    rpc::{client::GrpcRpc, links::GrpcLinks, server, services::Services, streams::RaftStreams},
 };
-
-/// The node reports itself as not ready if PD has not renewed its catalog lease for this long. The time is long enough
-/// for a PD election.
-const LEASE_AGE_MAX: Duration = Duration::from_millis(4500);
 
 /// PostgreSQL's default of `superuser_reserved_connections`.
 const RESERVED_CONNECTIONS: usize = 3;
@@ -80,6 +77,7 @@ pub struct Server {
     /// Spawns and tracks the node's background tasks.
     pub tasks: Tasks,
     threads: Arc<StoreThreads>,
+    routes: Arc<Routes>,
     stopping: watch::Sender<bool>,
     /// The node's certificate.
     pub tls: Option<Arc<Tls>>,
@@ -105,12 +103,7 @@ fn reserved_connections(settings: &NodeSettings) -> usize {
 impl Server {
     /// Opens the data directory and the ports, without joining a cluster yet. Must be called on a tokio runtime.
     pub async fn open(settings: NodeSettings) -> anyhow::Result<Arc<Server>> {
-        let tls = settings.security.node_tls.clone().map(Tls::open).transpose().context("--certs-dir")?;
-        if let Some(tls) = &tls {
-            let address = &settings.advertise;
-            tls.serve_as_node(address)
-                .with_context(|| format!("--certs-dir: other nodes would refuse node.crt at {address}"))?;
-        }
+        let tls = node_tls(&settings)?;
         let sql_tls = if settings.security.sql_tls == settings.security.node_tls {
             tls.clone()
         } else {
@@ -131,7 +124,8 @@ impl Server {
             sql: bind("--sql-listen", settings.sql_listen).await?,
             http: bind("--http-listen", settings.http_listen).await?,
         };
-        let (tasks, channels) = (Tasks::default(), Arc::new(Channels::new(tls.clone())));
+        let (tasks, routes) = (Tasks::default(), Arc::<Routes>::default());
+        let channels = Arc::new(Channels::with_routes(tls.clone(), routes.clone()));
         let streams = Arc::new(RaftStreams::new(channels.clone(), tasks.clone()));
         let console = Arc::new(Console::new(channels.clone()));
         let engine = Arc::new(RocksEngine::open(&data_dir.state(), settings.memory.rocks())?);
@@ -147,6 +141,7 @@ impl Server {
             runner: threads.clone(),
             rpc: Arc::new(GrpcRpc::new(channels, tasks.clone())),
             frames: streams.clone(),
+            links: Some(LinkMonitor::new(Arc::new(GrpcLinks::new(tls.clone(), routes.clone())), clock.clone())),
             clock,
             spawn: Arc::new(tasks.clone()),
             scan: Some(Arc::new(RowScan::default())),
@@ -165,6 +160,7 @@ impl Server {
             streams,
             tasks,
             threads,
+            routes,
             stopping: watch::Sender::new(false),
             settings,
             engines,
@@ -230,8 +226,8 @@ impl Server {
             reserved_connections: reserved_connections(settings),
             trusts_until_password: settings.security.insecure,
         });
-        let (address, tls) = (settings.advertise.clone(), self.tls.clone());
-        let backups = crate::backup::Scheduler { gateway: Arc::downgrade(&gateway), address, tls };
+        let (address, tls, routes) = (settings.advertise.clone(), self.tls.clone(), self.routes.clone());
+        let backups = crate::backup::Scheduler { gateway: Arc::downgrade(&gateway), address, tls, routes };
         backups.start(self.stopping.subscribe()).context("starting the thread for scheduled backups")?;
         if !settings.security.insecure && gateway.awaits_first_password() {
             self.explain_first_password();
@@ -263,7 +259,7 @@ impl Server {
         if self.sql_listener.phase() != Phase::Serving {
             return Err("draining: this node is about to stop");
         }
-        if gateway.lease_age().is_none_or(|age| age > LEASE_AGE_MAX) {
+        if gateway.check_connected().is_err() {
             return Err("cut off: PD has not renewed this node's catalog lease");
         }
         self.sql_listener.readiness()?;
@@ -297,6 +293,17 @@ impl Server {
         self.stopping.send_replace(true);
         self.threads.stop();
     }
+}
+
+/// Loads the node's certificate, if it has one, and checks that the other nodes will accept it.
+fn node_tls(settings: &NodeSettings) -> anyhow::Result<Option<Arc<Tls>>> {
+    let tls = settings.security.node_tls.clone().map(Tls::open).transpose().context("--certs-dir")?;
+    if let Some(tls) = &tls {
+        let address = &settings.advertise;
+        tls.serve_as_node(address)
+            .with_context(|| format!("--certs-dir: other nodes would refuse node.crt at {address}"))?;
+    }
+    Ok(tls)
 }
 
 /// Creates the columnar engine, and the space in which queries spill to disk. If a process hosts several nodes, all use

@@ -1,9 +1,10 @@
-"""Workloads with history checks under kill -9, pauses, partitions and disk faults.
+"""Workloads with history checks under kill -9, pauses, partitions, failed links and disk faults.
 
-    ./dev faults chaos [--seconds 300] [--faults kill,pause,isolate,mute,part,kill_all,slow,stall,fill]
+    ./dev faults chaos [--seconds 300] [--faults kill,pause,isolate,mute,part,one_way,slow_link,lossy_link,kill_all,slow,stall,fill]
                        [--only bank,register,append,glance,write-skew,unique,sequence] [--isolation LEVEL] [--seed N] [--dir DIR]
 
-All workloads run at once against all three nodes, while faults are injected one at a time. Each check prints PASS or MISSED,
+All workloads run at once against all three nodes, while faults are injected one at a time. Some outlast every timeout, and
+the throughput must then keep a floor from their 10th second on. Each check prints PASS or MISSED,
 and a missed check fails the command. Invalid histories are kept, and their paths are printed.
 """
 
@@ -15,12 +16,14 @@ import signal
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 
 import psycopg
 
 from tests.faults.disks import FaultyDiskCluster, WriteProbe
 from tests.faults.invariants import check_cluster, check_history
+from tests.faults.throughput import RECOVERY_SECONDS, Throughput
 from tests.harness.checks import Checks
 
 WORKLOADS = ["bank", "register", "append", "glance", "write-skew", "unique", "sequence"]
@@ -28,6 +31,10 @@ SESSIONS = 6
 # Seconds between faults, and the duration of a fault. Both ranges span the election timeout and a lock's time to live.
 QUIET = (2, 8)
 LASTS = (0.5, 9)
+# A long fault outlasts every timeout. The throughput before it is measured for BASELINE_SECONDS.
+LONG_SECONDS, BASELINE_SECONDS = 30, 5
+# The faults that may be long, and the part of the throughput that must be left. A faulty node holds up its own sessions.
+FLOORS = dict.fromkeys(["part", "one_way", "slow_link", "lossy_link"], 0.5) | dict.fromkeys(["kill", "pause", "isolate", "mute", "slow"], 0.25)
 # A node with a full disk transfers its leaderships, so clients do not wait for an election timeout.
 FULL_DISK_PAUSE_SECONDS = 3
 # The delay of every sync on a slow disk.
@@ -42,6 +49,7 @@ def arguments():
     parser.add_argument("--only", help="workloads, separated by commas", default=",".join(WORKLOADS))
     parser.add_argument("--isolation", help="the isolation level of all workloads; without it each runs at its usual level")
     parser.add_argument("--rate", type=int, default=0, help="transactions a second of each workload; 0: no limit")
+    parser.add_argument("--long", type=float, default=0.25, help="the part of the faults that outlast every timeout")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     parser.add_argument("--faults", help="what happens, separated by commas", default=",".join(FAULTS))
@@ -62,7 +70,8 @@ def main():
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-faults-", dir=options.dir)))
         cluster = stack.enter_context(FaultyDiskCluster(folder / "flaredb", pinned=False))
         runs = {name: start(cluster, folder, name, options) for name in options.only}
-        happened = faults(cluster, options, checks)
+        throughput = Throughput([folder / f"{name}.history" for name in runs], SESSIONS, 3)
+        happened = faults(cluster, throughput, options, checks)
         print("faults: " + ", ".join(f"{count} × {kind}" for kind, count in sorted(happened.items())), flush=True)
         for name, run in runs.items():
             check_history(folder, checks, name, run)
@@ -83,7 +92,7 @@ def start(cluster, folder, name, options):
     return subprocess.Popen([str(word) for word in command], stdout=output, stderr=output)
 
 
-def faults(cluster, options, checks):
+def faults(cluster, throughput, options, checks):
     """Injects one fault after another until the time is up. Returns the count of each kind."""
     chance, happened, kinds = random.Random(options.seed), {}, list(options.faults)
     cluster.pauses = {}
@@ -97,7 +106,10 @@ def faults(cluster, options, checks):
         time.sleep(chance.uniform(*QUIET))
         kind = chance.choices(kinds, [FAULTS[kind][1] for kind in kinds])[0]
         happened[kind] = happened.get(kind, 0) + 1
-        FAULTS[kind][0](cluster, chance, chance.uniform(*LASTS))
+        if kind in FLOORS and chance.random() < options.long and time.monotonic() + BASELINE_SECONDS + LONG_SECONDS < end:
+            long_fault(cluster, chance, kind, throughput, checks)
+        else:
+            FAULTS[kind][0](cluster, chance, chance.uniform(*LASTS))
         for n, process in enumerate(cluster.processes):
             if process.poll() is not None:
                 checks.holds(f"node {n + 1} goes on", False, f"it ended by itself: {process.returncode}")
@@ -109,6 +121,14 @@ def faults(cluster, options, checks):
         checks.at_most("longest pause after a full disk", max(cluster.pauses["fill"]), FULL_DISK_PAUSE_SECONDS, "s")
     time.sleep(max(0, end - time.monotonic()))
     return happened
+
+
+def long_fault(cluster, chance, kind, throughput, checks):
+    before = sum(throughput.measure(BASELINE_SECONDS))
+    threading.Timer(RECOVERY_SECONDS, throughput.rates).start()
+    FAULTS[kind][0](cluster, chance, LONG_SECONDS)
+    during = sum(throughput.rates())
+    checks.holds(f"throughput in a long fault ({kind})", during > FLOORS[kind] * before, f"{during:.0f} against {before:.0f} a second")
 
 
 def kill(cluster, chance, seconds):
@@ -150,8 +170,29 @@ def part(cluster, chance, seconds):
     cut_for(cluster, seconds, [(a, b), (b, a)])
 
 
+def one_way(cluster, chance, seconds):
+    """Cuts one direction of one link."""
+    cut_for(cluster, seconds, [tuple(chance.sample(range(3), 2))])
+
+
+def slow_link(cluster, chance, seconds):
+    a, b = chance.sample(range(3), 2)
+    cluster.slow_down((a, b), (b, a))
+    heal_after(cluster, seconds)
+
+
+def lossy_link(cluster, chance, seconds):
+    a, b = chance.sample(range(3), 2)
+    cluster.lose_packets((a, b), (b, a))
+    heal_after(cluster, seconds)
+
+
 def cut_for(cluster, seconds, links):
     cluster.cut(*links)
+    heal_after(cluster, seconds)
+
+
+def heal_after(cluster, seconds):
     time.sleep(seconds)
     cluster.heal()
 
@@ -178,7 +219,8 @@ def on_a_disk(kind, cluster, chance, harm):
 
 # Each fault's function and relative frequency, by name.
 FAULTS = {kind.__name__: (kind, weight) for kind, weight in [
-    (kill, 2), (pause, 2), (isolate, 2), (mute, 1), (part, 1), (kill_all, 1), (slow, 1), (stall, 1), (fill, 2),
+    (kill, 2), (pause, 2), (isolate, 2), (mute, 1), (part, 1), (one_way, 1), (slow_link, 1), (lossy_link, 1),
+    (kill_all, 1), (slow, 1), (stall, 1), (fill, 2),
 ]}
 
 

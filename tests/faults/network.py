@@ -1,13 +1,19 @@
-"""A cluster whose nodes talk through proxies, which can block each link in either direction."""
+"""A cluster whose nodes talk through proxies, which can block or delay each link in either direction."""
 
 import asyncio
+import contextlib
 import os
 import pathlib
+import random
 import threading
 
 from tests.harness.servers import FlareDB, free_ports
 
 CHUNK_BYTES = 1 << 16
+# The delay of a slow link in each direction.
+SLOW_SECONDS = 0.05
+# A lossy link drops this part of its packets. TCP sends each again after its shortest timeout, and holds back what follows.
+LOSS, RETRANSMISSION_SECONDS = 0.1, 0.2
 
 
 class ProxiedCluster(FlareDB):
@@ -19,6 +25,8 @@ class ProxiedCluster(FlareDB):
         threading.Thread(target=self.loop.run_forever, daemon=True).start()
         # One event for each link. Bytes pass while it is set.
         self.links = {}
+        # For each slow or lossy link, a function that draws the delay of the next bytes.
+        self.delays = {}
         for n in range(len(self.grpc)):
             asyncio.run_coroutine_threadsafe(self.serve(n), self.loop).result()
         return list(self.proxies)
@@ -40,7 +48,16 @@ class ProxiedCluster(FlareDB):
         for link in links:
             self.loop.call_soon_threadsafe(self.link(*link).clear)
 
+    def slow_down(self, *links):
+        """Delays all bytes on these links until `heal`."""
+        self.delays.update(dict.fromkeys(links, lambda: SLOW_SECONDS))
+
+    def lose_packets(self, *links):
+        """Delays some bytes on these links until `heal`, as lost packets do to TCP."""
+        self.delays.update(dict.fromkeys(links, lambda: RETRANSMISSION_SECONDS * (random.random() < LOSS)))
+
     def heal(self):
+        self.delays = {}
         for event in list(self.links.values()):
             self.loop.call_soon_threadsafe(event.set)
 
@@ -55,7 +72,7 @@ class ProxiedCluster(FlareDB):
         await asyncio.start_server(lambda reader, writer: self.connection(n, reader, writer), "127.0.0.1", self.proxies[n])
 
     async def connection(self, n, reader, writer):
-        dialler = self.owner(writer.get_extra_info("peername")[1])
+        dialler = self.owner(writer.get_extra_info("peername")[1], self.proxies[n])
         try:
             # A node whose outgoing link is cut cannot open a connection either.
             if dialler is not None:
@@ -72,23 +89,25 @@ class ProxiedCluster(FlareDB):
             while chunk := await reader.read(CHUNK_BYTES):
                 if sender is not None and receiver is not None:
                     await self.link(sender, receiver).wait()
+                if delay := self.delays.get((sender, receiver)):
+                    await asyncio.sleep(delay())
                 writer.write(chunk)
                 await writer.drain()
         finally:
             writer.close()
 
-    def owner(self, port):
-        """The number of the node that owns the socket with this local port, or None."""
+    def owner(self, *ports):
+        """The number of the node that owns the socket with this local and remote port, or None."""
         inode = None
         for line in pathlib.Path("/proc/net/tcp").read_text().splitlines()[1:]:
             fields = line.split()
-            if int(fields[1].rsplit(":", 1)[1], 16) == port:
+            if tuple(int(address.rsplit(":", 1)[1], 16) for address in fields[1:3]) == ports:
                 inode = fields[9]
         for n, process in enumerate(self.processes):
-            try:
+            # A process may exit, or close a descriptor, at any time.
+            with contextlib.suppress(OSError):
                 for fd in os.scandir(f"/proc/{process.pid}/fd"):
-                    if os.readlink(fd.path) == f"socket:[{inode}]":
-                        return n
-            except OSError:
-                continue  # The process has exited, or has closed the descriptor.
+                    with contextlib.suppress(OSError):
+                        if os.readlink(fd.path) == f"socket:[{inode}]":
+                            return n
         return None

@@ -105,6 +105,8 @@ struct Target {
     elected: Option<(StoreId, Instant)>,
     /// The round-robin position in `candidates`.
     turn: usize,
+    /// When PD last answered.
+    last_answer: Option<Instant>,
 }
 
 /// Where to send one attempt of a PD request: to this node itself, or to another node.
@@ -202,7 +204,14 @@ impl PdClient {
     }
 
     fn answered(&self, store: StoreId) {
-        self.inner.target.lock().leader = Some(store);
+        let mut target = self.inner.target.lock();
+        (target.leader, target.last_answer) = (Some(store), Some(self.inner.drivers.clock.now()));
+    }
+
+    /// Returns whether PD has answered a request or heartbeat of this node within the last `period`.
+    pub fn has_answered_within(&self, period: Duration) -> bool {
+        let last_answer = self.inner.target.lock().last_answer;
+        last_answer.is_some_and(|time| self.inner.drivers.clock.now().since(time) < period)
     }
 
     /// Sends a request to the store that is believed to be PD, without retrying.

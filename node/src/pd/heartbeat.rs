@@ -332,6 +332,7 @@ impl Heartbeat {
         cpu_percent: u32,
     ) -> HeartbeatRequest {
         let disk = (self.drivers.disk)();
+        let links = self.drivers.links.iter().flat_map(|links| links.statuses());
         let status = StoreStatus {
             store: Some(wire::Store { synced_version: self.drivers.version.current().target, ..self.record.clone() }),
             regions: replicas.len() as u64,
@@ -344,6 +345,7 @@ impl Heartbeat {
             slow_score: self.store.slow_score(),
             room: self.store.disk_room() as i32,
             cpu_percent,
+            relayed_stores: links.filter(|link| link.relay.is_some()).map(|link| link.peer.0).collect(),
             ..StoreStatus::default()
         };
         HeartbeatRequest {

@@ -206,6 +206,7 @@ impl Host {
             runner: threads.clone(),
             rpc: door.clone(),
             frames: door,
+            links: None,
             clock,
             spawn: tasks.clone(),
             scan: None,

@@ -418,6 +418,13 @@ impl StoreHandle {
         let _ = self.shared.inbox.push(Event::DiskFree(bytes));
     }
 
+    /// Reports whether this store cannot reach PD although its peers can. A leader needs PD's timestamps to commit, so
+    /// such a store hands its leaderships over and takes none.
+    pub fn set_lacks_pd(&self, lacks_pd: bool) {
+        // Ignore the error, which only means that the store is stopping.
+        let _ = self.shared.inbox.push(Event::LacksPd(lacks_pd));
+    }
+
     /// Returns how full the store's disk is. Unless the result is `Enough`, the store hands its leaders to other stores
     /// where it can.
     pub fn disk_room(&self) -> DiskRoom {

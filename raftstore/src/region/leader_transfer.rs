@@ -70,7 +70,7 @@ impl Replica {
         }
     }
 
-    /// Starts to transfer the leadership away, because this store's disk is full or hangs. `able` tells which stores
+    /// Starts to transfer the leadership away, because this store is not fit to lead. `able` tells which stores
     /// are fit to lead. Returns whether it took any action.
     pub(crate) fn give_up(&mut self, now: Instant, able: impl Fn(StoreId) -> bool) -> bool {
         if self.node.raft.lead_transferee.is_some() || self.config.has(Planted::LeadOnFullDisk) {
@@ -95,7 +95,7 @@ impl Replica {
         true
     }
 
-    /// Postpones this replica's campaign, because its store's disk is full or hangs. If no other voter has won after
+    /// Postpones this replica's campaign, because its store is not fit to lead. If no other voter has won after
     /// one more election timeout, it campaigns anyway, so that the region can at least be read.
     pub(super) fn let_others_stand(&mut self) {
         let (leads, alone) = (self.leads(), self.alone());

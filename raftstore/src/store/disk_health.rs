@@ -93,19 +93,19 @@ impl StoreCore {
         if store == self.config.store { self.room } else { self.beats.room(store) }
     }
 
-    /// Returns whether this store is fit to lead regions: it has enough disk space, and its disk does not hang. A hang
-    /// is a Raft log sync that has been pending for an election timeout.
+    /// Returns whether this store is fit to lead regions: it reaches PD, has enough disk space, and its disk does not
+    /// hang. A hang is a Raft log sync that has been pending for an election timeout.
     pub(super) fn may_lead(&self, now: Instant) -> bool {
         let waits = self.writes.waiting_since().map_or(Duration::ZERO, |since| now.since(since));
-        self.room == DiskRoom::Enough && waits < self.config.election_timeout()
+        self.room == DiskRoom::Enough && waits < self.config.election_timeout() && !self.beats.lacks_pd
     }
 
-    /// Transfers this store's leaders to healthy stores if its own disk is full or hangs. Call it every tick.
+    /// Transfers this store's leaders to healthy stores if it is not fit to lead. Call it every tick.
     pub(super) fn hand_over(&mut self, now: Instant) {
         if self.may_lead(now) {
             return;
         }
-        let able = |store| self.beats.lives(store) && self.beats.room(store) == DiskRoom::Enough;
+        let able = |store| self.beats.lives(store) && self.beats.leadership_refusal(store).is_none();
         let led = self.replicas.iter_mut().filter(|(_, replica)| replica.leads());
         // Replicas are visited in order of region id, so PD's region (id 1) is transferred first.
         let given = led.filter_map(|(region, replica)| replica.give_up(now, able).then_some(*region));

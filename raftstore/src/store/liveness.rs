@@ -24,6 +24,7 @@ struct RemoteStore {
     heard: Instant,
     silent: bool,
     room: DiskRoom,
+    lacks_pd: bool,
 }
 
 /// The liveness and disk space of other stores, and the time of the last local log sync.
@@ -36,6 +37,8 @@ pub(super) struct StoreLiveness {
     synced: Instant,
     /// The stores that share a region with this one; recomputed once per election timeout.
     targets: BTreeSet<StoreId>,
+    /// Whether this store cannot reach PD although its peers can.
+    pub(super) lacks_pd: bool,
 }
 
 impl StoreLiveness {
@@ -46,6 +49,7 @@ impl StoreLiveness {
             ticks: 0,
             synced: now,
             targets: BTreeSet::new(),
+            lacks_pd: false,
         }
     }
 
@@ -69,6 +73,15 @@ impl StoreLiveness {
         self.neighbours.get(&store).map_or(DiskRoom::Enough, |neighbour| neighbour.room)
     }
 
+    /// Returns why another store takes no leadership, according to its last heartbeat.
+    pub(super) fn leadership_refusal(&self, store: StoreId) -> Option<String> {
+        let neighbour = self.neighbours.get(&store)?;
+        if neighbour.room != DiskRoom::Enough {
+            return Some(format!("the disk of {store} is below its reserve: it takes no leadership"));
+        }
+        neighbour.lacks_pd.then(|| format!("{store} cannot reach PD: it takes no leadership"))
+    }
+
     /// Returns whether all other stores have enough disk space. Every proposal calls this, so it must stay cheap.
     pub(super) fn all_have_room(&self) -> bool {
         self.full.is_empty()
@@ -82,7 +95,7 @@ impl StoreLiveness {
     /// Records another store's heartbeat. Returns whether that store is new or has restarted.
     fn heard(&mut self, now: Instant, beat: wire::StoreBeat) -> bool {
         let (store, room) = (StoreId(beat.store_id), beat.room());
-        let neighbour = RemoteStore { boot_id: beat.boot_id, heard: now, silent: false, room };
+        let neighbour = RemoteStore { boot_id: beat.boot_id, heard: now, silent: false, room, lacks_pd: beat.lacks_pd };
         let before = self.neighbours.insert(store, neighbour);
         if (room != DiskRoom::Enough) != self.full.contains(&store) {
             let full = Arc::make_mut(&mut self.full);
@@ -124,10 +137,24 @@ impl StoreCore {
             let peers = self.replicas.values().flat_map(|replica| replica.region().peers.iter());
             self.beats.targets = peers.map(|peer| peer.store).filter(|store| *store != own).collect();
         }
-        let beat =
-            wire::StoreBeat { store_id: self.config.store.0, boot_id: self.config.boot_id, room: self.room as i32 };
+        let beat = wire::StoreBeat {
+            store_id: self.config.store.0,
+            boot_id: self.config.boot_id,
+            room: self.room as i32,
+            lacks_pd: self.beats.lacks_pd,
+        };
         let message = wire::RaftMessage { beat: Some(beat), ..wire::RaftMessage::default() };
         out.messages.extend(self.beats.targets.iter().map(|store| (*store, message.clone())));
+    }
+
+    /// Records whether this store cannot reach PD although its peers can.
+    pub(super) fn set_lacks_pd(&mut self, lacks_pd: bool) {
+        let store = self.config.store.0;
+        match lacks_pd {
+            true => tracing::warn!(store, "PD answers other stores but not this one: they lead in its place"),
+            false => tracing::info!(store, "the store may lead again"),
+        }
+        self.beats.lacks_pd = lacks_pd && !self.config.has(Planted::LeadWithoutPd);
     }
 
     /// Handles another store's heartbeat, and wakes the affected hibernating regions if that store has restarted.
@@ -160,7 +187,7 @@ mod tests {
     #[test]
     fn silence_and_restarts_are_noticed_once() {
         let (mut beats, election) = (StoreLiveness::new(at(0)), Duration::from_millis(1000));
-        let beat = |boot_id| wire::StoreBeat { store_id: 2, boot_id, room: 0 };
+        let beat = |boot_id| wire::StoreBeat { store_id: 2, boot_id, ..Default::default() };
         assert!(beats.heard(at(0), beat(7)), "it was not known");
         assert!(!beats.heard(at(900), beat(7)) && beats.lives(StoreId(2)));
         assert!(beats.fallen_silent(at(1800), election).is_empty());

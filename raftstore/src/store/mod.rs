@@ -259,6 +259,7 @@ impl StoreCore {
             Event::SnapshotArrived(arrived) => self.snapshot_arrived(now, *arrived, out),
             Event::SnapshotTaken(region) => self.snapshot_taken(region, out),
             Event::DiskFree(bytes) => self.disk_free(bytes),
+            Event::LacksPd(lacks_pd) => self.set_lacks_pd(lacks_pd),
             Event::Resolve(ts, regions) => self.resolve(now, ts, &regions, out),
         }
     }
@@ -287,9 +288,8 @@ impl StoreCore {
             return out.replies.push((ticket, RequestOutcome::Admin(Err(AdminError::Refused(why)))));
         }
         if let AdminChange::Transfer(to) = request.change
-            && self.beats.room(to) > DiskRoom::Enough
+            && let Some(why) = self.beats.leadership_refusal(to)
         {
-            let why = format!("the disk of {to} is below its reserve: it takes no leadership");
             return out.replies.push((ticket, RequestOutcome::Admin(Err(AdminError::Refused(why)))));
         }
         let neighbour = match &request.change {

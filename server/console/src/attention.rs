@@ -105,7 +105,14 @@ fn store_findings(store: &StoreView, history: &History) -> Vec<Finding> {
         (lacks_memory, Severity::Warning, "is near its memory limit", "metrics"),
     ];
     let holding = conditions.into_iter().filter(|(holds, ..)| *holds);
-    holding.map(|(_, severity, condition, page)| finding(severity, condition, page)).collect()
+    let failed_links = store.relayed_stores.iter().map(|peer| {
+        finding(
+            Severity::Warning,
+            &format!("reaches store {peer} through a relay: their link is down or slow"),
+            "stores",
+        )
+    });
+    holding.map(|(_, severity, condition, page)| finding(severity, condition, page)).chain(failed_links).collect()
 }
 
 #[cfg(test)]
@@ -115,6 +122,14 @@ mod tests {
 
     fn texts(snapshot: &Snapshot, activity: Activity) -> Vec<String> {
         findings(snapshot, &History::default(), Ok(activity)).into_iter().map(|finding| finding.text).collect()
+    }
+
+    #[test]
+    fn a_failed_link_is_reported() {
+        let mut snapshot = example(0, &[1]);
+        snapshot.stores[0].relayed_stores = vec![3];
+        let expected = "Store 1 reaches store 3 through a relay: their link is down or slow";
+        assert_eq!(texts(&snapshot, Activity::default()), [expected]);
     }
 
     #[test]

@@ -47,6 +47,8 @@ pub struct StoreView {
     pub cpu_percent: u32,
     /// How slow the store's disk is, from 0 (healthy) to 100.
     pub slow_score: u32,
+    /// The ids of the stores that this one reaches through a relay, because the direct link is down or slow.
+    pub relayed_stores: Vec<u64>,
 }
 
 impl StoreView {
@@ -67,6 +69,7 @@ impl StoreView {
             silent_ms: status.silent_ms,
             cpu_percent: status.cpu_percent,
             slow_score: status.slow_score,
+            relayed_stores: status.relayed_stores.clone(),
         })
     }
 

@@ -13,10 +13,14 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use crate::{inline::Executor, tls::Tls};
+use crate::{
+    inline::Executor,
+    relay::{self, RoutedSocket, Routes},
+    tls::Tls,
+};
 
 /// The timeout for connecting to a node. Within a data centre that takes milliseconds, so a slower host counts as down.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The interval between HTTP/2 keep-alive pings, which detect a host that has vanished.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -41,6 +45,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 pub struct Channels {
     known: Mutex<HashMap<Arc<str>, Channel>>,
     tls: Option<Arc<Tls>>,
+    routes: Arc<Routes>,
     /// The runtime that drives the connections. If `None`, each uses the runtime of the thread that opens it.
     runtime: Option<tokio::runtime::Handle>,
 }
@@ -48,13 +53,23 @@ pub struct Channels {
 impl Channels {
     /// Creates an empty connection cache. With `tls`, each connection uses mutual TLS with the latest certificate.
     pub fn new(tls: Option<Arc<Tls>>) -> Channels {
-        Channels { known: Mutex::default(), tls, runtime: tokio::runtime::Handle::try_current().ok() }
+        Channels::with_routes(tls, Arc::default())
+    }
+
+    /// Like [`Channels::new`], but the connections follow `routes`.
+    pub fn with_routes(tls: Option<Arc<Tls>>, routes: Arc<Routes>) -> Channels {
+        Channels { known: Mutex::default(), tls, routes, runtime: tokio::runtime::Handle::try_current().ok() }
     }
 
     /// Returns a second connection cache with the same settings. It opens its own connections, so that its traffic does
     /// not delay calls made through `self`.
     pub fn separate(&self) -> Channels {
-        Channels { known: Mutex::default(), tls: self.tls.clone(), runtime: self.runtime.clone() }
+        Channels {
+            known: Mutex::default(),
+            tls: self.tls.clone(),
+            routes: self.routes.clone(),
+            runtime: self.runtime.clone(),
+        }
     }
 
     /// Returns a new connection to `address` that is not cached or shared. `limit` is the timeout of each call on it.
@@ -68,9 +83,11 @@ impl Channels {
     }
 
     fn lazily(&self, address: &str, endpoint: Endpoint) -> Channel {
-        let (address, tls) = (address.to_owned(), self.tls.clone());
+        let (address, tls, routes) = (address.to_owned(), self.tls.clone(), self.routes.clone());
         let _runtime = self.runtime.as_ref().map(tokio::runtime::Handle::enter);
-        endpoint.connect_with_connector_lazy(tower::service_fn(move |_| connect(address.clone(), tls.clone())))
+        endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
+            connect(address.clone(), tls.clone(), routes.clone())
+        }))
     }
 
     /// Returns the shared connection to `address` (`host:port`). Fails only if the address is malformed.
@@ -88,16 +105,29 @@ impl Channels {
     }
 }
 
-async fn connect(address: String, tls: Option<Arc<Tls>>) -> io::Result<TokioIo<Box<dyn Socket>>> {
+async fn connect(address: String, tls: Option<Arc<Tls>>, routes: Arc<Routes>) -> io::Result<TokioIo<RoutedSocket>> {
+    let (route, tls) = (routes.to(&address), tls.as_deref());
     let connecting = async {
-        let stream = TcpStream::connect(&address).await?;
-        stream.set_nodelay(true)?;
-        Ok(TokioIo::<Box<dyn Socket>>::new(match tls {
-            Some(tls) => Box::new(tls.connect(stream, &address).await?),
-            None => Box::new(stream),
-        }))
+        let socket: Box<dyn Socket> = match &route.relay {
+            Some(relay) => relay::connect(relay, &address, tls).await?,
+            None => Box::new(connect_tcp(&address).await?),
+        };
+        secure(socket, &address, tls).await
     };
-    tokio::time::timeout(CONNECT_TIMEOUT, connecting).await?
+    let socket = tokio::time::timeout(CONNECT_TIMEOUT, route.end.run_until_cancelled(connecting)).await?;
+    Ok(TokioIo::new(RoutedSocket::new(socket.ok_or_else(relay::route_changed)??, route)))
+}
+
+pub(crate) async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+/// Performs the TLS handshake with the node at `address`, if there is `tls`.
+pub(crate) async fn secure(socket: Box<dyn Socket>, address: &str, tls: Option<&Tls>) -> io::Result<Box<dyn Socket>> {
+    let Some(tls) = tls else { return Ok(socket) };
+    Ok(Box::new(tls.connect(socket, address).await?))
 }
 
 /// Builds the endpoint for an address. The scheme is `http` even with TLS, which the connector adds.

@@ -5,6 +5,7 @@
 //!      └───────────────────▲         data_dir            the locked data directory
 //!                                    tls                 certificates and their roles
 //!                                    stubs, channels     generated gRPC code, and connections to nodes
+//!                                    relay               connections through a third node
 //! ```
 //!
 //! This crate does not depend on the SQL crates, so that editing them does not recompile it. It listens on no port; the
@@ -15,6 +16,7 @@ pub mod channels;
 pub mod clock;
 pub mod data_dir;
 pub mod inline;
+pub mod relay;
 pub mod tls;
 
 /// The generated gRPC clients and servers. They use the message types of `proto::wire`.

@@ -24,6 +24,7 @@ use platform::{
     background,
     channels::Channels,
     clock::{SystemClock, panic_message},
+    relay::Routes,
     stubs::admin_client::AdminClient,
     tls::Tls,
 };
@@ -61,6 +62,8 @@ pub struct Scheduler {
     pub address: String,
     /// The node's certificate, with which it calls the Backup service of all nodes.
     pub tls: Option<Arc<Tls>>,
+    /// The node's routes to the other nodes.
+    pub routes: Arc<Routes>,
 }
 
 /// Opens the location of a schedule on this node. With `create`, a missing directory is created.
@@ -144,7 +147,7 @@ impl Scheduler {
     }
 
     async fn work(&self, gateway: &Gateway, term: &BackupTerm) -> anyhow::Result<Infallible> {
-        let channels = Channels::new(self.tls.clone());
+        let channels = Channels::with_routes(self.tls.clone(), self.routes.clone());
         let cluster = self.nodes(&channels).await?.cluster;
         let storage = open_location(term.schedule(), false)?.for_schedule(cluster).await?;
         let log = LogWriter::open((gateway, term), (&storage, cluster), term.log_position().await?).await?;

@@ -317,6 +317,10 @@ impl SqlListener {
         let identified = Box::pin(async {
             let hello = startup::hello(self, wire, caller.tls.is_some()).await?;
             let gateway = self.gateway.get().ok_or_else(startup::starting_up)?;
+            if matches!(startup::asks_for_replication(&hello), Ok(true)) {
+                // On 57P03, libpq tries the next host of its list.
+                gateway.check_connected()?;
+            }
             login::identify(gateway, &self.throttle, &hello, wire, caller).await?;
             Ok::<_, StartupFailure>((hello, gateway))
         });

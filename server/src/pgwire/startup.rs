@@ -138,6 +138,11 @@ fn sent_ahead() -> SqlError {
         .with_detail("This could be either a client-software bug or evidence of an attempted man-in-the-middle attack.")
 }
 
+/// Returns whether the client asks for a replication connection. Fails if it asks for an unknown or unsupported kind.
+pub fn asks_for_replication(hello: &Startup) -> Result<bool, SqlError> {
+    hello.parameters.get("replication").map(String::as_str).map_or(Ok(false), session::Startup::asks_for_replication)
+}
+
 /// Creates the session, and writes all startup responses except the first ReadyForQuery.
 pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
     gateway: &Arc<Gateway>,
@@ -145,8 +150,8 @@ pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut MessageStream<S>,
     address: SocketAddr,
 ) -> Result<Session, SqlError> {
-    let (user, parameter) = (user(&hello)?, |name: &str| hello.parameters.get(name).map(String::as_str));
-    let is_replication = parameter("replication").map_or(Ok(false), session::Startup::asks_for_replication)?;
+    let user = user(&hello)?;
+    let is_replication = asks_for_replication(&hello)?;
     let database = database(&hello)?;
     let settings = hello.parameters.iter().filter(|(name, _)| is_setting(name));
     let startup = session::Startup {

@@ -76,7 +76,7 @@ pub(super) fn call_error(address: &str, status: &Status) -> CallError {
     if was_never_sent(status) { CallError::Unreachable(reason) } else { CallError::Lost(reason) }
 }
 
-async fn within<T>(
+pub(super) async fn within<T>(
     address: &str,
     limit: Duration,
     call: impl Future<Output = Result<T, CallError>>,

@@ -1,4 +1,5 @@
 //! Admits gRPC connections: limits unauthenticated ones, performs the TLS handshake, and reads the certificate's role.
+//! A node's connection may instead ask to be relayed to another node ([`platform::relay`]).
 
 use std::{
     io,
@@ -8,8 +9,11 @@ use std::{
 };
 
 use futures::{Stream, StreamExt, stream};
+use node::Node;
 use platform::{
     channels::Socket,
+    clock::Tasks,
+    relay,
     tls::{
         Tls,
         certificate::{CertificateRole, Subject},
@@ -17,7 +21,7 @@ use platform::{
     },
 };
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream},
     sync::{OwnedSemaphorePermit, Semaphore},
     time::timeout,
@@ -59,26 +63,34 @@ impl Interceptor for RequireRole {
 }
 
 /// Accepts connections on the gRPC port, and yields those that pass authentication. Without TLS, every caller gets the
-/// rights of a node.
+/// rights of a node. Connections to be relayed to another store of `node`'s cluster are served in `tasks` instead.
 pub fn admitted(
     listener: TcpListener,
     tls: Option<Arc<Tls>>,
+    node: Arc<Node>,
+    tasks: Tasks,
 ) -> impl Stream<Item = io::Result<AuthenticatedConnection>> {
     let slots = [(); 3].map(|()| Arc::new(Semaphore::new(CONNECTIONS)));
     let accepted = stream::unfold(PreauthListener::new(listener, PREAUTH_CONNECTIONS), |mut preauth| async move {
         Some((preauth.accept().await, preauth))
     });
     let handshakes = accepted.map(move |(stream, permit)| {
-        let (tls, slots) = (tls.clone(), slots.clone());
+        let (tls, slots, node, tasks) = (tls.clone(), slots.clone(), node.clone(), tasks.clone());
         async move {
             let identified = permit
                 .unless_evicted(async { timeout(preauth_limit::DEADLINE, identify(stream, &permit, tls)).await? })
                 .await;
-            let (socket, caller) = identified
+            let (socket, caller, asks_for_relay) = identified
                 .inspect_err(|error| tracing::debug!(from = %permit.address, %error, "a gRPC connection was refused"))
                 .ok()?;
-            let _slot = slots[caller.role as usize].clone().try_acquire_owned().ok()?;
-            Some(Ok(AuthenticatedConnection { socket, caller: Arc::new(caller), _slot }))
+            let slot = slots[caller.role as usize].clone().try_acquire_owned().ok()?;
+            if !asks_for_relay {
+                return Some(Ok(AuthenticatedConnection { socket, caller: Arc::new(caller), _slot: slot }));
+            }
+            if caller.role == CertificateRole::Node {
+                tasks.run("relay", serve_relay(socket, node, slot));
+            }
+            None
         }
     });
     // This limit must be higher than `PREAUTH_CONNECTIONS`. A stalled handshake is evicted only when a new connection
@@ -86,18 +98,29 @@ pub fn admitted(
     handshakes.buffer_unordered(2 * PREAUTH_CONNECTIONS).filter_map(std::future::ready)
 }
 
+async fn serve_relay(socket: Box<dyn Socket>, node: Arc<Node>, _slot: OwnedSemaphorePermit) {
+    if let Err(error) = relay::serve(socket, move |address| node.is_store_address(address)).await {
+        tracing::debug!(%error, "a relayed connection ended");
+    }
+}
+
+/// Returns the connection after its handshake, the caller, and whether the caller asks for a relay.
 async fn identify(
-    stream: TcpStream,
+    mut stream: TcpStream,
     permit: &PreauthPermit,
     tls: Option<Arc<Tls>>,
-) -> io::Result<(Box<dyn Socket>, Subject)> {
-    permit.first_byte(&stream).await?;
+) -> io::Result<(Box<dyn Socket>, Subject, bool)> {
+    let asks_for_relay = permit.first_byte(&stream).await? == relay::MARKER;
+    if asks_for_relay {
+        stream.read_u8().await?;
+    }
     let Some(tls) = tls else {
-        return Ok((Box::new(stream), Subject { name: String::new(), role: CertificateRole::Node, expires: i64::MAX }));
+        let anybody = Subject { name: String::new(), role: CertificateRole::Node, expires: i64::MAX };
+        return Ok((Box::new(stream), anybody, asks_for_relay));
     };
     let accepted = tls.accept(stream, tls::GRPC).await?;
     let subject = accepted.subject.ok_or_else(|| io::Error::other("the client has shown no certificate"))?;
-    Ok((Box::new(accepted.stream), subject))
+    Ok((Box::new(accepted.stream), subject, asks_for_relay))
 }
 
 impl Connected for AuthenticatedConnection {

@@ -9,7 +9,7 @@
 //!
 //! Calls to the Kv and Pd services use long-lived streams (`call_streams`). Short kv calls are batched on shared
 //! streams (`batch_calls`). Raft messages have their own connection, to which the store's Raft loop writes directly
-//! (`platform::inline`).
+//! (`platform::inline`). While a link has failed, all its connections go through a third node (`links`).
 //!
 //! A node's calls to itself bypass this module and are not serialised. Retries and routing are up to the caller: a call
 //! returns either a response or an error that says whether the request may have been sent.
@@ -19,6 +19,7 @@ mod batch_calls;
 mod call_streams;
 pub mod client;
 mod incoming;
+pub mod links;
 mod public_kv;
 mod restore_database;
 mod samples;

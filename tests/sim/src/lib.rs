@@ -8,6 +8,7 @@
 //!        │
 //!   runtime/     virtual time, events, tasks      network    links        disk/    data lost in a crash
 //!        ▲
+//!   link_faults  links that fail for longer than any timeout, and the check of progress
 //!   changes      region splits, merges, membership changes, leader transfers
 //!   faults       crash, torn write, slow and stalled disk, partition, loss, delay, duplication, pause, clock jump
 //! ```
@@ -28,6 +29,7 @@ pub mod cluster;
 pub mod coverage;
 pub mod disk;
 pub mod faults;
+pub mod link_faults;
 pub mod machines;
 pub mod network;
 pub mod run;

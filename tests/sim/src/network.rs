@@ -1,6 +1,11 @@
 //! The simulated network. Every message has a seeded delay, and may be lost, duplicated or reordered.
 
-use std::{collections::BTreeSet, future::Future, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::Future,
+    sync::Arc,
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use rand::Rng;
@@ -60,6 +65,12 @@ struct Links {
     quality: LinkQuality,
     /// The directed links (from, to) that drop all messages.
     cut: BTreeSet<(NodeIndex, NodeIndex)>,
+    /// The directed links whose quality is not `quality`.
+    degraded: BTreeMap<(NodeIndex, NodeIndex), LinkQuality>,
+    /// The relay that a node has chosen for its traffic to another, by (caller, callee).
+    relays: BTreeMap<(NodeIndex, NodeIndex), NodeIndex>,
+    /// Whether `relays` is ignored.
+    relays_fail: bool,
 }
 
 /// The simulated network between all nodes. Clones share the same network.
@@ -67,13 +78,44 @@ struct Links {
 pub struct Network {
     world: World,
     links: Arc<Mutex<Links>>,
+    /// Whether the messages of this clone bypass relays.
+    is_direct: bool,
 }
 
 impl Network {
     /// Creates a network with `LinkQuality::CALM` and no cuts.
     pub fn new(world: World) -> Network {
-        let links = Links { rng: world.rng("network"), quality: LinkQuality::CALM, cut: BTreeSet::new() };
-        Network { world, links: Arc::new(Mutex::new(links)) }
+        let links = Links {
+            rng: world.rng("network"),
+            quality: LinkQuality::CALM,
+            cut: BTreeSet::new(),
+            degraded: BTreeMap::new(),
+            relays: BTreeMap::new(),
+            relays_fail: false,
+        };
+        Network { world, links: Arc::new(Mutex::new(links)), is_direct: false }
+    }
+
+    /// Returns a clone whose messages use no relay.
+    pub fn direct(&self) -> Network {
+        Network { is_direct: true, ..self.clone() }
+    }
+
+    /// Sends the messages and calls from `from` to `to` through `relay`, or directly if that is `None`.
+    pub fn set_relay(&self, from: NodeIndex, to: NodeIndex, relay: Option<NodeIndex>) {
+        let relays = &mut self.links.lock().relays;
+        relays.remove(&(from, to));
+        relays.extend(relay.map(|relay| ((from, to), relay)));
+    }
+
+    /// Makes all messages take the direct link until [`Network::heal`].
+    pub fn disable_relays(&self) {
+        self.links.lock().relays_fail = true;
+    }
+
+    /// Sets the quality of one directed link (from, to) until [`Network::heal`].
+    pub fn degrade(&self, link: (NodeIndex, NodeIndex), quality: LinkQuality) {
+        self.links.lock().degraded.insert(link, quality);
     }
 
     /// Sets the quality of all links for future messages.
@@ -91,9 +133,12 @@ impl Network {
         self.links.lock().cut.remove(&(from, to));
     }
 
-    /// Restores all cut links.
+    /// Restores all cut and degraded links, and the relays.
     pub fn heal(&self) {
-        self.links.lock().cut.clear();
+        let mut links = self.links.lock();
+        links.cut.clear();
+        links.degraded.clear();
+        links.relays_fail = false;
     }
 
     /// Sends a one-way message, which may be lost or reordered. `deliver` runs on the receiver for every copy that
@@ -106,14 +151,15 @@ impl Network {
         detail: u64,
         deliver: impl Fn() + Send + Sync + 'static,
     ) {
-        let Some(delay) = self.transit(from, to) else { return };
+        let relay = self.relay(from, to);
+        let Some(delay) = self.transit(from, relay, to) else { return };
         let deliver = Arc::new(deliver);
         let doubled = {
             let mut links = self.links.lock();
             let doubled = links.quality.doubled_per_mille;
             hit(&mut links.rng, doubled)
         };
-        if doubled && let Some(later) = self.transit(from, to) {
+        if doubled && let Some(later) = self.transit(from, relay, to) {
             self.world.count("messages doubled", 1);
             let again = deliver.clone();
             self.arrive(to, later, label, detail, move || again());
@@ -141,7 +187,8 @@ impl Network {
             self.world.sleep(caller, round_trip).await;
             return Err(CallFailure::Unreachable);
         }
-        let Some(delay) = self.transit(from, to) else {
+        let relay = self.relay(from, to);
+        let Some(delay) = self.transit(from, relay, to) else {
             self.notice_broken(from).await;
             return Err(CallFailure::Lost);
         };
@@ -152,7 +199,7 @@ impl Network {
             let (world, serving) = (network.world.clone(), serve());
             world.spawn(callee, async move {
                 let result = serving.await;
-                if let Some(delay) = network.transit(to, from) {
+                if let Some(delay) = network.transit(to, relay, from) {
                     network.arrive(from, delay, "answer", 0, move || {
                         let _ = answer.send(result);
                     });
@@ -185,10 +232,24 @@ impl Network {
         }
     }
 
-    /// Draws the delay of a message from `from` to `to`. Returns `None` if the link is cut or the message is lost.
-    fn transit(&self, from: NodeIndex, to: NodeIndex) -> Option<Duration> {
+    fn relay(&self, from: NodeIndex, to: NodeIndex) -> Option<NodeIndex> {
+        let links = self.links.lock();
+        links.relays.get(&(from, to)).copied().filter(|_| !self.is_direct && !links.relays_fail)
+    }
+
+    /// Draws the delay of a message from `from` to `to`. Returns `None` if it is lost, or if its relay is down.
+    fn transit(&self, from: NodeIndex, relay: Option<NodeIndex>, to: NodeIndex) -> Option<Duration> {
+        let Some(relay) = relay else { return self.hop(from, to) };
+        self.world.owner(relay)?;
+        self.world.count("messages relayed", 1);
+        Some(self.hop(from, relay)? + self.hop(relay, to)?)
+    }
+
+    /// Draws the delay of a message on one link. Returns `None` if the link is cut or the message is lost.
+    fn hop(&self, from: NodeIndex, to: NodeIndex) -> Option<Duration> {
         let mut links = self.links.lock();
-        let Links { rng, quality, cut } = &mut *links;
+        let Links { rng, quality, cut, degraded, .. } = &mut *links;
+        let quality = degraded.get(&(from, to)).unwrap_or(&*quality);
         if cut.contains(&(from, to)) {
             self.world.count("messages cut off", 1);
             return None;

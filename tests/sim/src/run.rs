@@ -29,6 +29,7 @@ use crate::{
     faults::{
         Fault, FaultTarget, {self},
     },
+    link_faults,
     runtime::{NodeIndex, Owner, World},
     workload::{
         SessionEnvironment, Workload,
@@ -138,6 +139,11 @@ pub enum Kind {
     Feed,
     /// The change feed's workload ([`Kind::Feed`]) on the cluster of [`Kind::Rebalance`], whose regions PD changes.
     FeedRebalance,
+    /// The bank workload on nodes that use relays. After the usual faults, links fail for long, and the connected
+    /// majority must go on committing.
+    Links,
+    /// [`Kind::Links`] on five nodes.
+    LinksOfFive,
 }
 
 /// All kinds of runs in this build.
@@ -181,6 +187,8 @@ pub const KINDS: &[Kind] = &[
     Kind::Starved,
     Kind::Feed,
     Kind::FeedRebalance,
+    Kind::Links,
+    Kind::LinksOfFive,
 ];
 
 impl Kind {
@@ -192,6 +200,7 @@ impl Kind {
             Kind::Bank | Kind::RowLock => (faults::USUAL.to_vec(), TORMENT),
             Kind::FollowerRead | Kind::LargeTxn | Kind::ColumnBlocks => (faults::USUAL.to_vec(), TORMENT),
             Kind::Append | Kind::AppendSnapshot | Kind::AppendCommitted => (faults::USUAL.to_vec(), TORMENT),
+            Kind::Links | Kind::LinksOfFive => (faults::USUAL.to_vec(), TORMENT / 5),
             Kind::AppendContended => (faults::DELAYS.to_vec(), TORMENT),
             Kind::Rebalance => ([faults::USUAL, &[Fault::Exile]].concat(), TORMENT * 2),
             Kind::FeedRebalance => ([faults::USUAL, &[Fault::Exile]].concat(), TORMENT),
@@ -218,7 +227,7 @@ impl Kind {
     /// Returns the number of nodes in the cluster.
     fn nodes(self) -> usize {
         match self {
-            Kind::Rebalance | Kind::FeedRebalance => MOVING_NODES,
+            Kind::Rebalance | Kind::FeedRebalance | Kind::LinksOfFive => MOVING_NODES,
             #[cfg(feature = "sql")]
             Kind::Placement => sql::ZONES.len(),
             _ => NODES,
@@ -231,6 +240,7 @@ impl Kind {
             // This workload's final check waits twice for PD to move replicas, which can take minutes.
             #[cfg(feature = "sql")]
             Kind::Placement => SETTLE * 8,
+            Kind::Links | Kind::LinksOfFive => SETTLE * 3 + link_faults::DURATION_MAX,
             _ => SETTLE * 3,
         }
     }
@@ -281,6 +291,7 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
         }
         Kind::ColumnBlocks => perform(kind, world.clone(), nodes(&world), Arc::new(Blocks::default())),
         Kind::Feed | Kind::FeedRebalance => follow_feed(kind, &world, settings),
+        Kind::Links | Kind::LinksOfFive => fail_links(kind, &world, settings),
         Kind::RowLock => perform(kind, world.clone(), nodes(&world), Arc::new(RowLockWorkload::default())),
         Kind::FollowerRead => {
             let nodes = Nodes::cluster_with(world.clone(), NODES, settings.clone(), KvOnly, stale_reads::rules());
@@ -342,6 +353,13 @@ fn follow_feed(kind: Kind, world: &World, settings: &Settings) -> Report {
     perform(kind, world.clone(), nodes, Arc::new(FeedWorkload::default()))
 }
 
+/// Runs the bank workload under long faults of links.
+fn fail_links(kind: Kind, world: &World, settings: &Settings) -> Report {
+    let nodes = Nodes::cluster_with_relays(world.clone(), kind.nodes(), settings.clone(), KvOnly);
+    let long_faults = Box::pin(link_faults::inject(world.clone(), nodes.clone()));
+    perform_with(kind, world.clone(), nodes, Arc::new(Bank::default()), long_faults)
+}
+
 /// Runs a workload of SQL sessions on the usual cluster.
 #[cfg(feature = "sql")]
 fn in_sessions<A: sql::SessionActions>(kind: Kind, world: &World, settings: &Settings) -> Report {
@@ -355,14 +373,26 @@ fn perform<S: SystemUnderTest>(
     cluster: Arc<Cluster<S>>,
     workload: Arc<dyn Workload<S::Client>>,
 ) -> Report {
+    perform_with(kind, world, cluster, workload, Box::pin(std::future::ready(())))
+}
+
+/// Like `perform`, but runs `long_faults` after the kind's usual faults, while the workload goes on.
+fn perform_with<S: SystemUnderTest>(
+    kind: Kind,
+    world: World,
+    cluster: Arc<Cluster<S>>,
+    workload: Arc<dyn Workload<S::Client>>,
+    long_faults: BoxFuture<'static, ()>,
+) -> Report {
     let (done, torment) = (Arc::new(AtomicBool::new(false)), kind.torment());
     let limit = torment.1 + kind.patience();
-    let (nodes, pd_changes, last_blow) = (kind.nodes(), kind.nodes() > NODES, kind == Kind::Stores);
+    let (nodes, pd_changes, last_blow) =
+        (kind.nodes(), kind.nodes() > NODES || kind == Kind::Links, kind == Kind::Stores);
     let play =
         Scenario { world: world.clone(), cluster: cluster.clone(), workload, torment, nodes, pd_changes, last_blow };
     let noted = done.clone();
     world.spawn(Owner::Harness, async move {
-        play.perform().await;
+        play.perform(long_faults).await;
         noted.store(true, Ordering::Relaxed);
     });
     let verdict = world.run(limit, || done.load(Ordering::Relaxed));
@@ -389,7 +419,7 @@ struct Scenario<S: SystemUnderTest> {
 }
 
 impl<S: SystemUnderTest> Scenario<S> {
-    async fn perform(self) {
+    async fn perform(self, long_faults: BoxFuture<'static, ()>) {
         for node in 0..self.nodes {
             self.cluster.boot(node);
         }
@@ -411,6 +441,7 @@ impl<S: SystemUnderTest> Scenario<S> {
         self.world.spawn(Owner::Harness, changes.clone().verify(until));
         let (network, victim) = (self.cluster.network().clone(), Arc::new(self.cluster.clone()));
         faults::torment(self.world.clone(), network, victim, kinds, self.world.now() + lasts).await;
+        long_faults.await;
         self.workload.stop();
         let settled = self.insist(move |_| Box::pin(std::future::ready(changes.settled()))).await;
         if let Err(reason) = settled {

@@ -138,6 +138,13 @@ async fn while_a_disk_hangs_others_lead() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn while_a_disk_is_slow_others_lead() {
+    let scene = with_a_fragile_disk().await;
+    scene.cluster.nodes()[scene.victim].suffer(Some("slow 200"));
+    scene.end(Fixture::leads_nothing).await;
+}
+
 /// A resizable tmpfs for one node's data.
 struct SmallDisk(PathBuf);
 

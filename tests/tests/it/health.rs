@@ -1,12 +1,12 @@
 //! Health probes, client errors and log output while nodes are cut off, die or drain.
 
-use std::time::Duration;
+use std::{process::Command, time::Duration};
 
 use anyhow::ensure;
 use rustix::process::Signal;
 use tests::{
-    cluster::{Cluster, Node, READY_LIMIT, refusal, rows},
-    wait,
+    cluster::{Cluster, Node, READY_LIMIT, binary, output, refusal, rows},
+    source, wait,
 };
 
 /// The time limit for `/readyz` to report a failure: the target of 5 s, plus slack for a busy machine.
@@ -31,6 +31,15 @@ async fn a_node_that_is_cut_off_lives_and_is_not_ready() {
     node.get("http", "/healthz", &[]).unwrap();
     (1..3).for_each(|other| cluster.resume(other));
     until_readyz_says(node, "ok\n", READY_LIMIT).await;
+}
+
+/// Runs `./dev faults links` on one link. It sets no floor on the throughput, which a busy machine could miss.
+#[test]
+fn every_node_commits_and_names_a_link_that_is_cut() {
+    let mut command = Command::new("/usr/bin/python3");
+    command.args(["-B", "-m", "tests.faults.links", "--links=1-2", "--faults=both-ways"]);
+    command.args(["--calm=1", "--seconds=14", "--floor=0"]).current_dir(source::root()).env("FLAREDB_BIN", binary());
+    output(&mut command).unwrap_or_else(|error| panic!("{error}"));
 }
 
 #[tokio::test]

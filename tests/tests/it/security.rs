@@ -5,6 +5,7 @@ use std::{process::Command, sync::Arc};
 use anyhow::Result;
 use platform::{
     channels::Channels,
+    relay::Routes,
     stubs,
     tls::{Tls, TlsFiles},
 };
@@ -158,6 +159,22 @@ async fn each_grpc_service_demands_its_certificate_role() {
     refused(ctl(node.address()), "--certs-dir");
     refused(ctl(format!("127.0.0.1:{}", node.sql_port())), "SQL port");
     refused(ctl(node.http_address()), "HTTP port");
+}
+
+#[tokio::test]
+async fn a_relay_connects_only_nodes_and_only_to_stores() {
+    let cluster = Cluster::start_secured(1);
+    let (store, certs) = (cluster.nodes()[0].address(), cluster.certs());
+    let tls = |name: &str| Tls::open(TlsFiles::in_dir(certs.as_ref(), name)).unwrap();
+    let routes = Arc::<Routes>::default();
+    routes.set_relay(&store, Some(&store));
+    for (name, is_relayed) in [(Some("node"), true), (Some("client.admin"), false), (None, false)] {
+        let channel = Channels::with_routes(name.map(tls), routes.clone()).open(&store, None).unwrap();
+        let status = stubs::admin_client::AdminClient::new(channel).cluster_status(wire::ClusterStatusRequest {}).await;
+        assert_eq!(status.is_ok(), is_relayed, "{name:?}: {status:?}");
+    }
+    let no_store = cluster.nodes()[0].http_address();
+    assert!(platform::relay::connect(&store, &no_store, Some(&*tls("node"))).await.is_err());
 }
 
 #[test]

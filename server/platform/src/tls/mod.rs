@@ -15,10 +15,7 @@ use std::{
 
 use parking_lot::Mutex;
 use pgwire::api::auth::sasl::scram::ScramServerAuth;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
-};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{
     TlsAcceptor, TlsConnector, client,
     rustls::{
@@ -138,7 +135,11 @@ impl Tls {
 
     /// Performs the client side of a TLS handshake with the gRPC port at `address`. The server must present a node
     /// certificate for that host.
-    pub async fn connect(&self, stream: TcpStream, address: &str) -> io::Result<client::TlsStream<TcpStream>> {
+    pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+        address: &str,
+    ) -> io::Result<client::TlsStream<S>> {
         let stream = TlsConnector::from(self.current().client.clone()).connect(server_name(address)?, stream).await?;
         certificate::check_is_node(stream.get_ref().1.peer_certificates().unwrap_or_default())?;
         Ok(stream)

@@ -50,6 +50,8 @@ use crate::{
     statement_statistics::Statements,
 };
 
+/// The age of the catalog lease from which a node counts as cut off. It is long enough for PD's election.
+const CUT_OFF_AFTER: Duration = Duration::from_millis(4500);
 /// How long DDL waits for all gateways to adopt its catalog version before it reports the delay to the client.
 const PUBLISH_PATIENCE: Duration = Duration::from_secs(60);
 /// Pause between attempts to have PD publish a catalog version to all gateways.
@@ -184,6 +186,15 @@ impl Gateway {
     /// lease.
     pub fn lease_age(&self) -> Option<Duration> {
         self.catalog.get().filter(|catalog| catalog.holds()).map(|catalog| catalog.age())
+    }
+
+    /// Fails with a fatal 57P03 if this node is cut off from the cluster: PD has not renewed its catalog lease for longer
+    /// than an election takes. Replication then moves to another node, instead of waiting for timeouts here.
+    pub fn check_connected(&self) -> SqlResult<()> {
+        match self.lease_age().is_some_and(|age| age <= CUT_OFF_AFTER) {
+            true => Ok(()),
+            false => Err(SqlError::unavailable("This node is cut off from the cluster.").fatal()),
+        }
     }
 
     /// Returns how a client must authenticate. Fails with 28000 if the login rules reject it, and with 57P03 if this

@@ -12,6 +12,12 @@ use super::record::Slot;
 /// heartbeats, and about as long as its regions take to elect new leaders.
 const SILENCE_MS: u64 = 3_000;
 
+/// Returns whether PD has not heard from `store` for [`SILENCE_MS`].
+pub(crate) async fn is_silent(client: &kv::Client, store: u64) -> SqlResult<bool> {
+    let mut silent_stores = client.pd().stores().await?.into_iter().filter(|status| status.silent_ms > SILENCE_MS);
+    Ok(silent_stores.any(|status| status.store.is_some_and(|record| record.id == store)))
+}
+
 /// Whether the holder of a slot still has it.
 pub(crate) enum Presence<'a> {
     /// This session has the slot.

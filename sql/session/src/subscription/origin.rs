@@ -48,6 +48,9 @@ pub(crate) struct Holder {
     pub gateway: u64,
     #[prost(uint32, tag = "2")]
     pub pid: u32,
+    /// The id of the store on the session's node; 0 if it has none.
+    #[prost(uint64, tag = "3")]
+    pub store: u64,
 }
 
 /// A row of `pg_replication_origin_status`.

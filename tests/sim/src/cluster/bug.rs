@@ -103,6 +103,8 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::ResolveMerging),
     #[cfg(feature = "planted-bugs")]
+    Bug::Store(raftstore::Planted::LeadWithoutPd),
+    #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::LeadOnFullDisk),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::SkipMaxTs),

@@ -8,13 +8,16 @@ use std::{
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
-use node::{CallError, DiskSpace, Drivers, FrameSender, Node, NodeConfig, NodeRpc, StoreRunner};
+use node::{
+    CallError, DiskSpace, Drivers, FrameSender, Node, NodeConfig, NodeRpc, StoreRunner,
+    links::{LinkDriver, LinkMonitor},
+};
 use proto::{
     StoreId,
     wire::{
         AcceptRequest, AcceptResponse, HeartbeatRequest, HeartbeatResponse, KvRequest, KvResponse, PdRequest,
-        PdResponse, ProbeRequest, ProbeResponse, RaftFrame, RequestHeader, SnapshotHead, VerifyRequest, VerifyResponse,
-        kv_request::Body as Asked, kv_response::Body as Answered,
+        PdResponse, PingRequest, PingResponse, ProbeRequest, ProbeResponse, RaftFrame, RequestHeader, SnapshotHead,
+        VerifyRequest, VerifyResponse, kv_request::Body as Asked, kv_response::Body as Answered,
     },
 };
 use raftstore::{StoreConfig, StoreCore, StoreHandle, Transport, snapshot::OutgoingSnapshot};
@@ -96,6 +99,8 @@ pub struct Nodes<T: Application> {
     rules: node::Rules,
     /// Checks that PD never orders an unsafe Raft membership change.
     pd_checker: PdInvariantChecker,
+    /// Whether the nodes watch their links, and route around those that fail.
+    uses_relays: bool,
 }
 
 /// One incarnation of a node, from boot to crash.
@@ -126,7 +131,19 @@ impl<T: Application> Nodes<T> {
         application: T,
         rules: node::Rules,
     ) -> Arc<Cluster<Self>> {
-        Cluster::new(world, nodes, settings, Nodes { application, rules, pd_checker: PdInvariantChecker::default() })
+        Cluster::new(
+            world,
+            nodes,
+            settings,
+            Nodes { application, rules, pd_checker: PdInvariantChecker::default(), uses_relays: false },
+        )
+    }
+
+    /// Creates a cluster whose nodes route around failed links, and whose PD schedules as in production.
+    pub fn cluster_with_relays(world: World, nodes: usize, settings: Settings, application: T) -> Arc<Cluster<Self>> {
+        let (rules, pd_checker) =
+            (node::Rules { gc: HASTY_GC, ..node::Rules::default() }, PdInvariantChecker::default());
+        Cluster::new(world, nodes, settings, Nodes { application, rules, pd_checker, uses_relays: true })
     }
 
     fn config(cluster: &Cluster<Self>, index: NodeIndex, rng: &mut impl Rng) -> NodeConfig {
@@ -173,10 +190,13 @@ impl<T: Application> SystemUnderTest for Nodes<T> {
         let (world, weak, disk) = (cluster.world.clone(), Arc::downgrade(cluster), machine.disk.clone());
         let runner =
             Runner { world: world.clone(), raft_checker: cluster.raft_checker.clone(), seed: rng.random(), machine };
+        let rpc = Arc::new(SimRpc { from, owner, cluster: weak.clone() });
+        (0..cluster.nodes()).for_each(|to| cluster.network().set_relay(from, to, None));
         let drivers = Drivers {
             engine: Arc::new(runner.machine.engine.clone()),
             log: runner.machine.log.clone(),
-            rpc: Arc::new(SimRpc { from, owner, cluster: weak.clone() }),
+            links: cluster.software.uses_relays.then(|| LinkMonitor::new(rpc.clone(), Arc::new(clock.clone()))),
+            rpc,
             frames: Arc::new(SimFrameSender { from, cluster: weak }),
             clock: Arc::new(clock.clone()),
             spawn: Arc::new(NodeSpawn { world, owner }),
@@ -332,6 +352,23 @@ impl<T: Application> NodeRpc for SimRpc<T> {
     }
     async fn verify(&self, address: &str, request: VerifyRequest) -> Result<VerifyResponse, CallError> {
         self.call(address, "verify", CALL_LIMIT, move |node| async move { node.verify(request).await }).await
+    }
+}
+
+#[async_trait]
+impl<T: Application> LinkDriver for SimRpc<T> {
+    async fn ping(&self, address: &str, request: PingRequest) -> Result<PingResponse, CallError> {
+        let lost = || CallError::Lost(format!("no answer from {address}"));
+        let (cluster, to) = self.cluster.upgrade().zip(index_of(address)).ok_or_else(lost)?;
+        let (network, callee) = (cluster.network().direct(), self.cluster.clone());
+        let serve = move || async move { Some(callee.upgrade()?.life(to)?.node.ping(&request)) };
+        network.call(self.from, to, "ping", serve).await.ok().flatten().ok_or_else(lost)
+    }
+
+    fn set_relay(&self, address: &str, relay: Option<&str>) {
+        if let (Some(cluster), Some(to)) = (self.cluster.upgrade(), index_of(address)) {
+            cluster.network().set_relay(self.from, to, relay.and_then(index_of));
+        }
     }
 }
 

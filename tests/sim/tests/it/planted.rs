@@ -98,6 +98,11 @@ fn leading_on_a_full_disk_is_found() {
 }
 
 #[test]
+fn leading_without_pd_is_found() {
+    must_be_found(Kind::Links, 20, Bug::Store(Store::LeadWithoutPd));
+}
+
+#[test]
 fn reading_a_merges_source_is_found() {
     must_be_found(Kind::Stores, 10, Bug::Store(Store::MergeSourceStillRead));
 }

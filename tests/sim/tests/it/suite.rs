@@ -132,6 +132,27 @@ fn money_is_neither_made_nor_lost() {
 }
 
 #[test]
+fn a_connected_majority_commits_while_links_fail() {
+    let wanted = [
+        "links cut one way for long",
+        "links cut both ways for long",
+        "slow links",
+        "lossy links",
+        "links cut without a relay",
+        "deaf nodes",
+        "mute nodes",
+        "moves of PD to a failed link",
+        "messages relayed",
+    ];
+    suite_of(Kind::Links, seeds(), &wanted);
+}
+
+#[test]
+fn a_connected_majority_of_five_nodes_commits_while_links_fail() {
+    suite_of(Kind::LinksOfFive, seeds() * 2 / 5, &["messages relayed"]);
+}
+
+#[test]
 fn money_is_neither_made_nor_lost_in_transactions_that_spill() {
     suite(
         Kind::LargeTxn,

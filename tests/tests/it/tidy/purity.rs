@@ -56,6 +56,7 @@ const PURE: &[&str] = &[
     "node/src/affinity.rs",
     "node/src/cpu.rs",
     "node/src/founding/mod.rs",
+    "node/src/links/table.rs",
     "node/src/eventual/queue.rs",
     "node/src/recovery/plan.rs",
     "sql/catalog/src/types/arrow.rs",

@@ -11,6 +11,7 @@ use crate::{
     cancel::CancelToken,
     config::Startup,
     gateway::Gateway,
+    replication_slots::presence::is_silent,
     session::Session,
     subscription::{
         self, SubscriptionStatus,
@@ -58,6 +59,7 @@ struct RunningWorker {
 
 impl Gateway {
     /// Runs this node's share of the subscription workers. Ends them and returns once `is_serving` returns `false`.
+    /// While the node is cut off, it runs none.
     pub fn run_subscriptions(
         self: Arc<Self>,
         is_serving: impl Fn() -> bool + Send + 'static,
@@ -67,7 +69,7 @@ impl Gateway {
             let mut workers = BTreeMap::<u32, RunningWorker>::new();
             loop {
                 let (version, goes_on) = (catalog.current_version(), is_serving());
-                let wanted = if goes_on { self.assignments() } else { Vec::new() };
+                let wanted = if goes_on && self.check_connected().is_ok() { self.assignments() } else { Vec::new() };
                 workers.retain(|_, worker| worker.ended.try_recv() == Ok(None));
                 for worker in workers.values().filter(|worker| !wanted.contains(&worker.assignment)) {
                     worker.cancel.terminate(catalog::error::SqlError::terminated());
@@ -123,7 +125,10 @@ impl Gateway {
         // A session that has ended on another live node is left for that node to find, which needs no request.
         let is_held = match former {
             Some(holder) if holder.gateway == self.id() => self.backends().count(|own| own.pid == holder.pid) > 0,
-            Some(holder) => self.config().pd.gateway_alive(holder.gateway).await?,
+            // The origin fences all commits of a former worker, so a silent node's lease need not have ended.
+            Some(holder) => {
+                self.config().pd.gateway_alive(holder.gateway).await? && !is_silent(self.client(), holder.store).await?
+            }
             None => false,
         };
         if is_held {

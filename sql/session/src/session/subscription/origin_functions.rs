@@ -56,7 +56,8 @@ fn misplaced(message: &str) -> SqlError {
 impl Session {
     /// Identifies this session as the holder of an origin.
     pub(super) fn holder(&self) -> Holder {
-        Holder { gateway: self.gateway.id(), pid: self.backend.pid }
+        let store = self.gateway.client().local_store().unwrap_or_default().0;
+        Holder { gateway: self.gateway.id(), pid: self.backend.pid, store }
     }
 
     /// Fails with 42501 unless the user may call the built-in function with this oid.

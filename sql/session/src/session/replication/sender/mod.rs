@@ -26,6 +26,7 @@ use self::protocol::StreamState;
 use super::slots::SlotGuard;
 use crate::{
     cancel::CancelToken,
+    gateway::Gateway,
     session::{Session, setting_values::timeout},
     thread,
 };
@@ -64,6 +65,7 @@ pub struct WalSender {
     tick: BoxFuture<'static, ()>,
     clock: Arc<dyn Clock>,
     cancel: CancelToken,
+    gateway: Arc<Gateway>,
 }
 
 impl WalSender {
@@ -88,18 +90,20 @@ impl WalSender {
             tick: clock.sleep(TICK),
             clock,
             cancel: session.cancel_token(),
+            gateway: Arc::clone(&session.gateway),
         }
     }
 
     /// Waits for the next messages to send. While the connection has no room for them, it only keeps the slot and the
     /// timers going. Cancel-safe.
     ///
-    /// Fails if the decoder or the slot fails, with 57014 or 57P01 if the session is interrupted, and with a fatal
-    /// 08006 after `wal_sender_timeout` without feedback.
+    /// Fails if the decoder or the slot fails, with 57014 or 57P01 if the session is interrupted, with a fatal
+    /// 08006 after `wal_sender_timeout` without feedback, and with a fatal 57P03 if the node is cut off.
     pub async fn next(&mut self, has_room: bool) -> SqlResult<Vec<StreamMessage>> {
         loop {
             let now = self.clock.now();
             self.state.check_timeout(now).inspect_err(|error| tracing::info!("{}", error.message))?;
+            self.gateway.check_connected()?;
             self.update_slot()?;
             if has_room && let Some(keepalive) = self.state.keepalive(now) {
                 return Ok(vec![keepalive]);
@@ -127,8 +131,10 @@ impl WalSender {
         self.clock.wall_us()
     }
 
-    /// Ends the stream: writes the last position that the client has flushed to the slot, and frees the slot.
+    /// Ends the stream: writes the last position that the client has flushed to the slot, and frees the slot. On a
+    /// node that is cut off, it fails at once, because the write would keep the client waiting.
     pub async fn finish(self) -> SqlResult<()> {
+        self.gateway.check_connected()?;
         let WalSender { state, slot, confirming, decoding, uncounted: (transactions, bytes), .. } = self;
         drop(decoding);
         if !confirming.is_terminated() {

@@ -1,0 +1,170 @@
+//! Connections to a node through a third one, the relay, while the direct link has failed.
+//!
+//! ```text
+//!   caller ── MARKER, TLS handshake, target's address ──► relay ── connects ──► target
+//!          ◄── MARKER ──────────────────────────────────
+//!          ◄═ the usual connection, with its own TLS from the caller to the target ═►
+//! ```
+//!
+//! The relay demands a node's certificate, and connects only to stores of its cluster. With TLS, it can neither read
+//! nor change what it copies.
+
+use std::{
+    collections::HashMap,
+    io,
+    pin::Pin,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf},
+    time::timeout,
+};
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+
+use crate::{
+    channels::{CONNECT_TIMEOUT, Socket, connect_tcp, secure},
+    tls::Tls,
+};
+
+/// The first byte of a connection to a relay, and the relay's confirmation. Neither TLS nor HTTP/2 begins with it.
+pub const MARKER: u8 = 0xF1;
+
+/// A relay closes a connection on which one side has been silent for this long. HTTP/2's pings come far more often.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The size of a relay's buffer for each direction of a connection, in bytes.
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// The way to one address.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Route {
+    /// The relay's address; `None` for the direct link.
+    pub relay: Option<String>,
+    /// Cancelled when another route replaces this one.
+    pub end: CancellationToken,
+}
+
+/// The current route to each address that has been connected to.
+#[derive(Debug, Default)]
+pub struct Routes(Mutex<HashMap<String, Route>>);
+
+impl Routes {
+    /// Makes new connections to `address` go through `relay`, or directly if that is `None`. Breaks the open ones.
+    pub fn set_relay(&self, address: &str, relay: Option<&str>) {
+        let route = Route { relay: relay.map(str::to_owned), end: CancellationToken::new() };
+        let former = self.0.lock().insert(address.to_owned(), route);
+        former.into_iter().for_each(|former| former.end.cancel());
+    }
+
+    pub(crate) fn to(&self, address: &str) -> Route {
+        self.0.lock().entry(address.to_owned()).or_default().clone()
+    }
+}
+
+pub(crate) fn route_changed() -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionAborted, "the route to the node has changed")
+}
+
+/// A connection that fails when its route is replaced, instead of waiting for a timeout on a dead link.
+pub(crate) struct RoutedSocket {
+    socket: Box<dyn Socket>,
+    route_end: Pin<Box<WaitForCancellationFutureOwned>>,
+}
+
+impl RoutedSocket {
+    pub(crate) fn new(socket: Box<dyn Socket>, route: Route) -> RoutedSocket {
+        RoutedSocket { socket, route_end: Box::pin(route.end.cancelled_owned()) }
+    }
+
+    /// Checks the route only if the socket has to wait, which keeps the check off the path of each write.
+    fn or_route_end<T>(&mut self, poll: Poll<io::Result<T>>, context: &mut Context<'_>) -> Poll<io::Result<T>> {
+        match poll {
+            Poll::Pending => self.route_end.as_mut().poll(context).map(|()| Err(route_changed())),
+            ready => ready,
+        }
+    }
+}
+
+impl AsyncRead for RoutedSocket {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let poll = Pin::new(&mut self.socket).poll_read(cx, buf);
+        self.or_route_end(poll, cx)
+    }
+}
+
+impl AsyncWrite for RoutedSocket {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        let poll = Pin::new(&mut self.socket).poll_write(cx, data);
+        self.or_route_end(poll, cx)
+    }
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let poll = Pin::new(&mut self.socket).poll_write_vectored(cx, data);
+        self.or_route_end(poll, cx)
+    }
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let poll = Pin::new(&mut self.socket).poll_flush(cx);
+        self.or_route_end(poll, cx)
+    }
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let poll = Pin::new(&mut self.socket).poll_shutdown(cx);
+        self.or_route_end(poll, cx)
+    }
+}
+
+/// Opens a connection to the gRPC port at `target` through the node at `relay`. `tls` secures the way to the relay; the
+/// caller adds its handshake with the target. Fails if the relay refuses or cannot reach the target.
+pub async fn connect(relay: &str, target: &str, tls: Option<&Tls>) -> io::Result<Box<dyn Socket>> {
+    let mut stream = connect_tcp(relay).await?;
+    stream.write_u8(MARKER).await?;
+    let mut socket = secure(Box::new(stream), relay, tls).await?;
+    let length = u16::try_from(target.len()).map_err(io::Error::other)?;
+    socket.write_all(&[&length.to_be_bytes()[..], target.as_bytes()].concat()).await?;
+    socket.flush().await?;
+    match socket.read_u8().await {
+        Ok(MARKER) => Ok(socket),
+        _ => Err(io::Error::other(format!("the relay {relay} has not connected to {target}"))),
+    }
+}
+
+/// Serves a connection from [`connect`], after its [`MARKER`] and TLS handshake, until either side closes it. Fails if
+/// `is_store` refuses the target's address.
+pub async fn serve(mut caller: Box<dyn Socket>, is_store: impl Fn(&str) -> bool) -> io::Result<()> {
+    let connecting = async {
+        let mut target = vec![0; usize::from(caller.read_u16().await?)];
+        caller.read_exact(&mut target).await?;
+        let target = String::from_utf8(target).ok().filter(|target| is_store(target));
+        let stream = connect_tcp(&target.ok_or_else(|| io::Error::other("the target is no store"))?).await?;
+        caller.write_u8(MARKER).await?;
+        caller.flush().await?;
+        Ok::<_, io::Error>(stream)
+    };
+    let (from_target, to_target) = timeout(CONNECT_TIMEOUT, connecting).await??.into_split();
+    let (from_caller, to_caller) = tokio::io::split(caller);
+    tokio::select! {
+        end = copy(from_caller, to_target) => end,
+        end = copy(from_target, to_caller) => end,
+    }
+}
+
+async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    loop {
+        let step = async {
+            let length = from.read(&mut buffer).await?;
+            to.write_all(&buffer[..length]).await?;
+            to.flush().await.map(|()| length)
+        };
+        if timeout(IDLE_TIMEOUT, step).await?? == 0 {
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Pings over gRPC, and the routes of a node's connections: the network under [`node::links`].
+
+use std::{sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use node::{CallError, links::LinkDriver};
+use platform::{
+    channels::Channels,
+    relay::Routes,
+    stubs::{links_client::LinksClient, links_server::Links},
+    tls::Tls,
+};
+use proto::wire::{PingRequest, PingResponse};
+use tonic::{Code, Request, Response};
+
+use super::{
+    client::{call_error, within},
+    services::{Answer, Services},
+};
+
+/// The timeout of a ping. The link counts as down before then.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Pings other nodes, and sets the routes to them.
+pub struct GrpcLinks {
+    /// Connections for pings alone. They ignore `routes`, and no other traffic delays them.
+    direct: Channels,
+    routes: Arc<Routes>,
+}
+
+impl GrpcLinks {
+    /// Creates the driver for the connections that follow `routes`.
+    pub fn new(tls: Option<Arc<Tls>>, routes: Arc<Routes>) -> Self {
+        GrpcLinks { direct: Channels::new(tls), routes }
+    }
+}
+
+#[async_trait]
+impl LinkDriver for GrpcLinks {
+    async fn ping(&self, address: &str, request: PingRequest) -> Result<PingResponse, CallError> {
+        let channel = self.direct.to(&address.into()).map_err(|error| CallError::Unreachable(error.to_string()))?;
+        let call = async {
+            match LinksClient::new(channel).ping(request).await {
+                Ok(response) => Ok(response.into_inner()),
+                // The peer runs release 0.1.0. Its link works, but it is no relay.
+                Err(status) if status.code() == Code::Unimplemented => Ok(PingResponse::default()),
+                Err(status) => Err(call_error(address, &status)),
+            }
+        };
+        within(address, PING_TIMEOUT, call).await
+    }
+
+    fn set_relay(&self, address: &str, relay: Option<&str>) {
+        self.routes.set_relay(address, relay);
+    }
+}
+
+#[async_trait]
+impl Links for Services {
+    async fn ping(&self, request: Request<PingRequest>) -> Answer<PingResponse> {
+        Ok(Response::new(self.node.ping(request.get_ref())))
+    }
+}
