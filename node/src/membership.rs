@@ -126,6 +126,10 @@ impl Membership {
         let state = self.state.lock();
         Ok((state.identity.pd_region()?, state.identity.addresses()?))
     }
+    /// Returns the ids of the plans of the unsafe recoveries that were applied to this data directory.
+    pub fn recovery_plans(&self) -> Result<Vec<u64>, EngineError> {
+        Ok(self.state.lock().identity.recoveries()?.notes.iter().map(|note| note.plan_id).collect())
+    }
     /// Persists the peers of region 1, so that PD can be found after a restart.
     pub fn remember_pd_region(&self, region: &Region) -> Result<(), EngineError> {
         self.state.lock().identity.set_pd_region(region)

@@ -300,6 +300,7 @@ impl Node {
         let origin = PdBootstrap {
             cluster,
             founded_version: record.cluster_version,
+            recovery_plans: self.membership.recovery_plans().map_err(FoundingError::Engine)?,
             founders: record.founders,
             founded,
             rules: self.config.rules.clone(),

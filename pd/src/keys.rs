@@ -12,7 +12,7 @@
 //! kind 6  id 0         the GC safe point: u64 BE, a timestamp; older snapshots are refused
 //! kind 7  id 0         the placement rules: wire::PlacementRules
 //! kind 8  id 0         the cluster version: wire::ClusterVersion; without it, that of the founding record
-//! kind 9  id 0         the service safe points: wire::ServiceSafePoints
+//! kind 9  id 0         the service safe points and the timeline: wire::ServiceSafePoints
 //! ```
 //!
 //! All keys have one length, so none is a prefix of another.

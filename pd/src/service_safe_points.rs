@@ -4,6 +4,9 @@
 //! Old data is deleted in two ways, and a claim holds back both. The GC safe point does not pass a claim. And a gateway
 //! asks before it deletes the rows of a dropped table, which PD allows only if no claim lies before the drop. PD
 //! remembers the latest drop that it has allowed, and refuses older claims. So an accepted claim is always complete.
+//!
+//! An unsafe recovery drops some commits and may add others, so it begins a new *timeline*. What a reader has seen
+//! before no longer matches the cluster's past, and PD refuses every claim from before the timeline's start.
 
 use proto::{
     Timestamp,
@@ -34,6 +37,13 @@ pub fn oldest(record: &ServiceSafePoints, now: Timestamp) -> Option<Timestamp> {
     live(record, now).map(|point| Timestamp(point.ts)).min()
 }
 
+/// Returns the record with a timeline that begins at `start`, or `None` if it knows all these recovery plans already.
+pub fn with_recoveries(record: &ServiceSafePoints, plans: &[u64], start: Timestamp) -> Option<ServiceSafePoints> {
+    let mut after = record.clone();
+    after.recovery_plans.extend(plans.iter().filter(|plan| !record.recovery_plans.contains(plan)));
+    (after != *record).then_some(ServiceSafePoints { timeline_start: start.0, ..after })
+}
+
 /// Returns the record after `change`, without expired claims. `safe_point` is the GC safe point.
 pub fn changed(
     record: &ServiceSafePoints,
@@ -44,7 +54,7 @@ pub fn changed(
     let (mut points, mut dropped_until) = (Vec::from_iter(live(record, now).cloned()), record.dropped_until);
     match change {
         Change::Set(claim) => {
-            let earliest = safe_point.max(Timestamp(dropped_until));
+            let earliest = safe_point.max(Timestamp(dropped_until.max(record.timeline_start)));
             if Timestamp(claim.ts) < earliest {
                 return Err(Refusal::Obstacle(earliest));
             }
@@ -62,7 +72,7 @@ pub fn changed(
             None => dropped_until = dropped_until.max(*ts),
         },
     }
-    Ok(ServiceSafePoints { points, dropped_until })
+    Ok(ServiceSafePoints { points, dropped_until, ..record.clone() })
 }
 
 #[cfg(test)]
@@ -89,6 +99,15 @@ mod tests {
         assert_eq!(oldest(&change(&both, claim("a", 20, 50)).unwrap(), ts(100)), Some(ts(20)));
         assert_eq!(oldest(&change(&both, Change::Remove("a".into())).unwrap(), ts(100)), Some(ts(30)));
         assert!(matches!(change(&both, claim(&"n".repeat(200), 20, 50)), Err(Refusal::Limit(_))));
+    }
+
+    #[test]
+    fn each_recovery_begins_one_timeline_and_no_claim_lies_before_it() {
+        let first = with_recoveries(&ServiceSafePoints::default(), &[7], ts(30)).unwrap();
+        assert_eq!(changed(&first, &claim("a", 20, 50), ts(100), ts(0)), Err(Refusal::Obstacle(ts(30))));
+        let claimed = changed(&first, &claim("a", 30, 50), ts(100), ts(0)).unwrap();
+        assert_eq!(with_recoveries(&claimed, &[7], ts(110)), None);
+        assert_eq!(with_recoveries(&claimed, &[7, 8], ts(110)).unwrap().timeline_start, ts(110).0);
     }
 
     #[test]

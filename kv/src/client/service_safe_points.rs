@@ -39,6 +39,16 @@ impl Client {
         Ok(self.inner.pd.service_safe_points(ServiceSafePointsRequest { change: None }).await?.points)
     }
 
+    /// Returns the timestamp at which the last unsafe recovery has begun a new timeline, or zero if there was none.
+    /// Reads before it may see other commits than they saw at the time.
+    pub async fn timeline_start(&self) -> Result<Timestamp, Error> {
+        if !self.inner.pd.known_cluster_version().targets(Feature::LogicalReplication) {
+            return Ok(Timestamp::ZERO);
+        }
+        let answer = self.inner.pd.service_safe_points(ServiceSafePointsRequest { change: None }).await?;
+        Ok(Timestamp(answer.timeline_start))
+    }
+
     /// Returns whether the rows of tables that were dropped up to `until` may be deleted, because no service safe point
     /// lies before it. If so, PD refuses such a safe point from then on.
     pub async fn may_delete_dropped(&self, until: Timestamp) -> Result<bool, Error> {

@@ -354,6 +354,8 @@ impl Heartbeat {
             wall_ms: self.clock.wall_ms(),
             failures: self.steps.failures(),
             listen_ms: 0,
+            // After a failed read, the next full heartbeat tries again.
+            recovery_plans: if due.full { self.membership.recovery_plans().unwrap_or_default() } else { vec![] },
             safe_point: Some(self.old_versions.report()),
             stale: if due.full { replicas.iter().filter_map(orphan).collect() } else { vec![] },
         }

@@ -49,6 +49,8 @@ pub struct PdBootstrap {
     pub founded: Vec<Region>,
     /// The cluster version (which gates features during upgrades) with which the cluster was created.
     pub founded_version: u32,
+    /// The ids of the plans of the unsafe recoveries that were applied to this node's store.
+    pub recovery_plans: Vec<u64>,
     /// The scheduling rules.
     pub rules: pd::Rules,
     /// A bug to inject into PD on purpose, to check that the simulator finds it.
@@ -162,7 +164,12 @@ impl PdRole {
             #[cfg(feature = "planted-bugs")]
             planted: self.origin.planted,
         };
-        match Service::start(meta, settings, now(&*self.clock)).await {
+        let started = async {
+            let service = Service::start(meta, settings, now(&*self.clock)).await?;
+            // No request may be served as a part of the timeline before a recovery.
+            service.note_recoveries(&self.origin.recovery_plans).await.map(|()| service)
+        };
+        match started.await {
             Ok(service) => *self.running.write() = Some(Arc::new(service)),
             Err(error) => tracing::info!(term = seen.term.0, %error, "PD could not take office yet"),
         }

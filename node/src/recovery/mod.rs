@@ -10,7 +10,8 @@
 //! the lost stores had, including acknowledged writes and parts of transactions. It may also commit entries that no
 //! quorum ever had. [`plan`] chooses the surviving replica of each region, and `raftstore::store::recovery` rewrites
 //! its state. If region 1 is affected, `pd::unsafe_recovery` advances PD's records past anything that the lost stores
-//! may have issued. The recovery is recorded in the data directory, and logged at every start.
+//! may have issued. The recovery is recorded in the data directory, and logged at every start. PD
+//! learns of it from there, and begins a new timeline (`pd::service_safe_points`).
 //!
 //! The lost stores must never run again: two of them may form a quorum of the old members, and diverge from the
 //! recovered cluster. If only one returns, it learns that its regions have other members, and PD tells it that it was

@@ -20,6 +20,7 @@ impl Service {
         let (refusal, stale, safe_point) = match self.heartbeat_refusal(&request) {
             Some(reason) => (reason, vec![], None),
             None => {
+                self.note_recoveries(&request.recovery_plans).await?;
                 self.follow_record(&request).await?;
                 self.activate_version().await?;
                 let stale = request.stale.clone();

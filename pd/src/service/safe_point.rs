@@ -28,6 +28,21 @@ pub(super) fn load(
 }
 
 impl Service {
+    /// Durably begins a new timeline, unless PD knows all of these plans of unsafe recoveries already.
+    pub async fn note_recoveries(&self, plans: &[u64]) -> Result<(), MetaError> {
+        if plans.is_empty() {
+            return Ok(());
+        }
+        let _writer = self.writer.lock().await;
+        let before = self.state.lock().safe_point.services.clone();
+        let start = proto::Timestamp(self.oracle.lock().tso.last().0 + 1);
+        let Some(after) = service_safe_points::with_recoveries(&before, plans, start) else { return Ok(()) };
+        self.write(vec![(keys::service_safe_points(), Some(after.encode_to_vec().into()))]).await?;
+        tracing::warn!(%start, "an unsafe recovery has begun a new timeline: slots and subscriptions cannot go on");
+        self.state.lock().safe_point.services = after;
+        Ok(())
+    }
+
     /// Changes the service safe points durably, or lists them.
     pub(super) async fn service_safe_points(
         &self,
@@ -42,7 +57,8 @@ impl Service {
         let now = self.oracle.lock().tso.last();
         let Some(change) = &request.change else {
             let points = service_safe_points::live(&before, now).cloned().collect();
-            return Ok(wire::ServiceSafePointsResponse { obstacle: None, points });
+            let timeline_start = before.timeline_start;
+            return Ok(wire::ServiceSafePointsResponse { obstacle: None, points, timeline_start });
         };
         if !version.allows(Feature::LogicalReplication) {
             let since = Feature::LogicalReplication.since();
@@ -58,7 +74,7 @@ impl Service {
             Err(Refusal::Obstacle(ts)) => Some(ts.0),
             Err(Refusal::Limit(limit)) => return Err(Failure::Refused(limit)),
         };
-        Ok(wire::ServiceSafePointsResponse { obstacle, points: Vec::new() })
+        Ok(wire::ServiceSafePointsResponse { obstacle, ..Default::default() })
     }
 
     /// Records a node's GC report, and returns the safe points to send to that node. The caller must confirm PD's

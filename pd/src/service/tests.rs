@@ -404,9 +404,24 @@ async fn service_safe_points_are_durable() {
     admin(&pd, now(0), claim()).await.expect("taken");
     let new = lead(&region, 6, now(0)).await;
     new.state.lock().version = wire::ClusterVersion::at(3);
-    let refusal = wire::ServiceSafePointsResponse { obstacle: Some(7), points: Vec::new() };
+    let refusal = wire::ServiceSafePointsResponse { obstacle: Some(7), ..Default::default() };
     let answer = admin(&new, now(0), request(Change::DeleteDroppedUntil(8))).await;
     assert_eq!(answer, Ok(pd_response::Body::ServiceSafePoints(refusal)));
+}
+
+#[tokio::test]
+async fn a_recovery_that_a_store_reports_begins_one_durable_timeline() {
+    let timeline_start = |pd: &Service| pd.state.lock().safe_point.services.timeline_start;
+    let region = Arc::new(Region1::default());
+    let pd = lead(&region, 5, now(0)).await;
+    report_all(&pd, now(0)).await;
+    assert!(pd.timestamps(now(0), 1).await.is_ok());
+    let issued = pd.oracle.lock().tso.last();
+    pd.heartbeat(now(0), HeartbeatRequest { recovery_plans: vec![9], ..beat(1, now(0)) }).await.expect("leads");
+    assert_eq!(timeline_start(&pd), issued.0 + 1);
+    let new = lead(&region, 6, now(0)).await;
+    new.note_recoveries(&[9]).await.expect("leads");
+    assert_eq!(timeline_start(&new), issued.0 + 1);
 }
 
 #[tokio::test]

@@ -82,8 +82,11 @@ pub async fn take(nodes: &Nodes, storage: &Storage, trigger: Trigger) -> anyhow:
     let previous = previous_backup(nodes, storage).await?;
     let borders = borders(nodes, previous.as_ref()).await?;
     let earlier_files = previous.iter().flat_map(Manifest::all_files);
+    let log_end = storage.log_end().await?;
     let begun = nodes.call(None, async |node| service(node).begin_backup(BeginBackupRequest {}).await).await?;
     let hold = begun.hold.context("the node has named no snapshot")?;
+    // After an unsafe recovery with a late clock, a restore would apply the old timeline's log to this backup.
+    ensure!(hold.ts > log_end.0, "the change log in {storage} is ahead of the cluster's clock: try again later");
     let job = BackupJob {
         nodes,
         storage,

@@ -7,6 +7,9 @@
 //!     └──── the term ends: the schedule has changed, the location fails on this node, or the log has a gap
 //! ```
 //!
+//! An unsafe recovery ends the log like a gap. The new log begins after the last file of the old timeline, so each time
+//! has at most one past in the location.
+//!
 //! An error is stored with the schedule, where every node can show it.
 
 use std::{
@@ -127,7 +130,7 @@ impl Scheduler {
             () = superseded(term) => return,
         };
         if is_gap(&error) {
-            tracing::error!(%error, "the change log has a gap: changes were deleted before they were logged");
+            tracing::error!(%error, "the change log has a gap: its next changes are gone");
             // If this fails, the next term meets the same error.
             let _ = term.record_gap().await;
             return;
@@ -147,7 +150,14 @@ impl Scheduler {
         let channels = Channels::new(self.tls.clone());
         let cluster = self.nodes(&channels).await?.cluster;
         let storage = open_location(term.schedule(), false)?.for_schedule(cluster).await?;
-        let log = LogWriter::open((gateway, term), (&storage, cluster), term.log_position().await?).await?;
+        let since = match term.log_position().await? {
+            Some(position) => position,
+            None => {
+                let last_backup = Timestamp(storage.ids().await?.pop().unwrap_or(0));
+                term.begin_log(last_backup.max(storage.log_end().await?)).await?
+            }
+        };
+        let log = LogWriter::open((gateway, term), (&storage, cluster), since).await?;
         tokio::select! {
             error = self.write_log(term, &storage, log) => Err(error),
             never = self.take_backups(term, &storage, &channels) => match never {},

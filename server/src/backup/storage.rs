@@ -144,6 +144,11 @@ impl Storage {
         Ok(spans)
     }
 
+    /// The last timestamp in the change log, or zero if there is no log.
+    pub(super) async fn log_end(&self) -> anyhow::Result<Timestamp> {
+        Ok(self.segments().await?.iter().map(|segment| segment.until).max().unwrap_or(Timestamp::ZERO))
+    }
+
     /// The ids of all backups, oldest first, each with the latest time to which the change log brings it forward.
     pub async fn windows(&self) -> anyhow::Result<Vec<(u64, Option<Timestamp>)>> {
         let (ids, log) = (self.ids().await?, timeline::continuous(self.segments().await?));

@@ -1,6 +1,7 @@
 //! Which times the backups and the change log of a location can restore. Pure logic, without I/O.
 //!
-//! Segments of the log may overlap, because a node that has lost the schedule may still finish one.
+//! Segments of the log may overlap, because a node that has lost the schedule may still finish one. Overlapping
+//! segments always agree: the logs before and after an unsafe recovery have a gap between them.
 
 use proto::Timestamp;
 

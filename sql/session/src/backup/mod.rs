@@ -20,7 +20,10 @@ mod restore;
 mod schedule;
 
 use bytes::Bytes;
-use catalog::{error::SqlResult, garbage, store};
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    garbage, store,
+};
 use kv::{ScanOptions, SortedRun, SortedRunBuilder, Txn};
 use proto::{
     KeyRange, Timestamp,
@@ -127,8 +130,12 @@ impl Gateway {
     }
 
     /// Keeps a running backup's data from being deleted for another `hold::TERM`. Fails with 55000 if the backup was
-    /// not renewed in time and has lost that protection.
+    /// not renewed in time and has lost that protection, or has begun before an unsafe recovery.
     pub async fn renew_backup(&self, hold: u64, ts: Timestamp) -> SqlResult<()> {
+        if ts < self.client().timeline_start().await? {
+            let message = "the backup was interrupted by an unsafe recovery, and its snapshot is gone";
+            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
         hold::renew(self.client(), hold).await?;
         self.pin(ts);
         Ok(())

@@ -230,19 +230,35 @@ impl BackupTerm {
         Ok(())
     }
 
-    /// Returns the timestamp after which the change log continues. A new log, or one that has lost changes, starts at
-    /// the current time.
-    pub async fn log_position(&self) -> SqlResult<Timestamp> {
-        let (state, now) = self.state().await?;
-        if state.logged_until != 0 {
-            return Ok(Timestamp(state.logged_until));
+    /// Returns the timestamp after which the change log continues, or `None` if a new log must begin: the schedule has
+    /// none yet, or its log has lost changes, or belongs to the timeline before an unsafe recovery.
+    pub async fn log_position(&self) -> SqlResult<Option<Timestamp>> {
+        let (state, _) = self.state().await?;
+        if state.logged_until != 0 && state.timeline_start != self.gateway.client().timeline_start().await?.0 {
+            tracing::warn!("the change log ends at an unsafe recovery, and a new backup follows");
+            return self.record_gap().await.map(|()| None);
+        }
+        Ok((state.logged_until != 0).then_some(Timestamp(state.logged_until)))
+    }
+
+    /// Begins a new change log at the current time, and returns that time.
+    ///
+    /// `saved_until` is the last timestamp of which the location has a file. Fails with 55000 until the cluster's
+    /// timestamps have passed it, because the logs of two timelines must not overlap.
+    pub async fn begin_log(&self, saved_until: Timestamp) -> SqlResult<Timestamp> {
+        let timeline_start = self.gateway.client().timeline_start().await?.0;
+        let (_, now) = self.state().await?;
+        if now <= saved_until {
+            let ahead_ms = saved_until.physical_ms() - now.physical_ms();
+            let message = format!("the location's files are {ahead_ms} ms ahead of the cluster's clock");
+            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
         self.keep_changes(now).await?;
-        self.update(|state| state.logged_until = now.0).await?;
+        self.update(|state| (state.logged_until, state.timeline_start) = (now.0, timeline_start)).await?;
         Ok(now)
     }
 
-    /// Records that changes were deleted before they were logged. The next term starts a new log and takes a backup.
+    /// Records that the log cannot go on from its position. A new log and a new backup follow.
     pub async fn record_gap(&self) -> SqlResult<()> {
         self.update(|state| {
             state.gap_since = state.gap_since.max(state.logged_until);

@@ -8,7 +8,7 @@ use kv::Client;
 use proto::{Timestamp, version::Feature};
 
 use super::{
-    hold, keep_time,
+    hold, limits,
     presence::{Presence, Sessions},
     read_all,
     record::{SERVICE_PREFIX, Slot},
@@ -41,16 +41,16 @@ async fn round(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<()> {
     if points.is_empty() {
         return Ok(());
     }
-    let (now, keep_time) = (client.timestamp().await?, keep_time(catalog.roles()));
-    let slots = purge(client, catalog).await?;
+    let (now, slots) = (client.timestamp().await?, purge(client, catalog).await?);
+    let limits = limits(client, catalog.roles()).await?;
     for slot in &slots {
         if slot.invalidated_ms != 0 {
             continue;
         }
         let held_ms = points.iter().find(|point| point.service == slot.service()).map(|point| Timestamp(point.ts));
         let held_ms = held_ms.map_or(0, Timestamp::physical_ms);
-        if slot.is_lost(now, keep_time) {
-            update(client, &slot.name, move |slot, now| slot.invalidate_if_lost(now, keep_time)).await?;
+        if slot.is_lost(now, limits) {
+            update(client, &slot.name, move |slot, now| slot.invalidate_if_lost(now, limits)).await?;
         } else if held_ms + PAUSE.as_millis() as u64 <= slot.start().restart_ts().physical_ms() {
             advance_safe_point(client, slot).await?;
         }

@@ -3,7 +3,7 @@
 //! ```text
 //!   record        the position, and the session that has last acquired the slot
 //!   presence      whether that session still has the slot; its own node knows
-//!   maintenance   moves each slot's service safe point after its position, and invalidates slots that lag too far
+//!   maintenance   moves each slot's service safe point after its position, and invalidates lost slots
 //! ```
 //!
 //! A reader lists the slot's name in its session's status, and then writes itself into the record. It frees the slot
@@ -29,7 +29,7 @@ use proto::Timestamp;
 
 use self::{
     presence::{Presence, Sessions},
-    record::Slot,
+    record::{Slot, SlotLimits},
 };
 use crate::setting_units::duration;
 
@@ -54,7 +54,7 @@ pub struct SlotStatus {
     pub database: String,
     /// The process id of the session that has the slot.
     pub active_pid: Option<u32>,
-    /// Whether the slot has lagged too far, and can no longer be read.
+    /// Whether the slot has lagged too far or predates an unsafe recovery, and can no longer be read.
     pub is_lost: bool,
     /// The age of the oldest change that the consumer may not have confirmed.
     pub lag: Duration,
@@ -62,8 +62,13 @@ pub struct SlotStatus {
 }
 
 /// Returns the cluster's value of [`KEEP_TIME`]; `None` means no limit.
-pub(crate) fn keep_time(roles: &Roles) -> Option<Duration> {
+fn keep_time(roles: &Roles) -> Option<Duration> {
     duration(roles.system_settings.get(KEEP_TIME).map_or(DEFAULT_KEEP_TIME, String::as_str)).map(Duration::from_millis)
+}
+
+/// Returns the current conditions under which a slot stays valid.
+pub(crate) async fn limits(client: &Client, roles: &Roles) -> SqlResult<SlotLimits> {
+    Ok(SlotLimits { keep_time: keep_time(roles), timeline_start: client.timeline_start().await? })
 }
 
 /// Returns the error 42704 for a slot that does not exist.
@@ -89,11 +94,11 @@ async fn read_all(txn: &Txn) -> SqlResult<Vec<Slot>> {
 /// Returns the slots of all databases in `catalog`, sorted by name.
 pub async fn statuses(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<Vec<SlotStatus>> {
     let txn = client.begin().await?;
-    let (slots, now, keep_time) = (read_all(&txn).await?, txn.start_ts(), keep_time(catalog.roles()));
+    let (slots, now) = (read_all(&txn).await?, txn.start_ts());
     if slots.is_empty() {
         return Ok(Vec::new());
     }
-    let sessions = Sessions::fetch(client).await?;
+    let (sessions, limits) = (Sessions::fetch(client).await?, limits(client, catalog.roles()).await?);
     let status = |slot: Slot| {
         let database = catalog.databases().find(|database| database.id == slot.database)?.name;
         let (active_pid, sender) = match sessions.presence(&slot) {
@@ -103,7 +108,7 @@ pub async fn statuses(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<V
             Presence::Present(session) => (Some(session.pid), session.sender.as_ref()),
         };
         let lag = record::age(slot.start().max(sender.and_then(record::idle_position).unwrap_or_default()), now);
-        let (name, is_lost) = (slot.name.clone(), slot.is_lost(now, keep_time));
+        let (name, is_lost) = (slot.name.clone(), slot.is_lost(now, limits));
         Some(SlotStatus { name, database, active_pid, is_lost, lag, record: slot })
     };
     Ok(slots.into_iter().filter_map(status).collect())
@@ -140,7 +145,8 @@ pub(crate) async fn update(
         txn.put(record::key(name), slot.to_record())?;
         if try_commit(&txn).await? {
             if slot.invalidated_ms != before.invalidated_ms {
-                tracing::warn!(slot = name, "a replication slot has lagged too far and is invalid");
+                let cause = if slot.is_of_old_timeline { "an unsafe recovery" } else { "its lag" };
+                tracing::warn!(slot = name, cause, "a replication slot is invalid");
             }
             return Ok(Some(slot));
         }

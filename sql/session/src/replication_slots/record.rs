@@ -96,6 +96,22 @@ pub(crate) struct Slot {
     /// What the stream that has set `idle_until` had asked for.
     #[prost(message, optional, tag = "12")]
     pub idle_selection: Option<ChangeSelection>,
+    /// The start of the timeline in which the slot was created; see [`kv::Client::timeline_start`].
+    #[prost(uint64, tag = "13")]
+    pub timeline_start: u64,
+    /// Whether the slot was invalidated by an unsafe recovery, rather than by its lag.
+    #[prost(bool, tag = "14")]
+    pub is_of_old_timeline: bool,
+}
+
+/// The conditions under which a slot stays valid.
+#[derive(Clone, Copy)]
+pub(crate) struct SlotLimits {
+    /// How far a slot may lag; `None` means no limit.
+    pub keep_time: Option<Duration>,
+    /// The start of the cluster's timeline. The consumer of a slot from another one may have seen commits that are
+    /// gone, and would miss those that the recovery has added before its position.
+    pub timeline_start: Timestamp,
 }
 
 pub(super) fn key(name: &str) -> Bytes {
@@ -166,15 +182,18 @@ impl Slot {
         format!("{SERVICE_PREFIX}{}", self.id)
     }
 
-    /// Returns whether the slot is invalid, or is further behind `now` than `keep_time` allows.
-    pub(crate) fn is_lost(&self, now: Timestamp, keep_time: Option<Duration>) -> bool {
-        self.invalidated_ms != 0 || keep_time.is_some_and(|limit| age(self.start(), now) > limit)
+    /// Returns whether the slot is invalid, or violates `limits` at `now`.
+    pub(crate) fn is_lost(&self, now: Timestamp, limits: SlotLimits) -> bool {
+        self.invalidated_ms != 0
+            || self.timeline_start != limits.timeline_start.0
+            || limits.keep_time.is_some_and(|limit| age(self.start(), now) > limit)
     }
 
     /// Makes the loss of the slot final, if it is lost.
-    pub(crate) fn invalidate_if_lost(&mut self, now: Timestamp, keep_time: Option<Duration>) {
-        if self.invalidated_ms == 0 && self.is_lost(now, keep_time) {
+    pub(crate) fn invalidate_if_lost(&mut self, now: Timestamp, limits: SlotLimits) {
+        if self.invalidated_ms == 0 && self.is_lost(now, limits) {
             self.invalidated_ms = now.physical_ms();
+            self.is_of_old_timeline = self.timeline_start != limits.timeline_start.0;
         }
     }
 
@@ -206,13 +225,16 @@ mod tests {
 
     #[test]
     fn a_slot_is_lost_beyond_the_keep_time_and_stays_so() {
-        let (mut slot, limit) = (Slot { confirmed: Lsn::at(ts(0)).0, ..Slot::default() }, Some(Duration::from_secs(1)));
+        let mut slot = Slot { confirmed: Lsn::at(ts(0)).0, ..Slot::default() };
+        let no_limit = SlotLimits { keep_time: None, timeline_start: Timestamp::ZERO };
+        let limit = SlotLimits { keep_time: Some(Duration::from_secs(1)), ..no_limit };
+        assert!(slot.is_lost(ts(0), SlotLimits { timeline_start: ts(0), ..no_limit }));
         assert!(slot.restart_lsn() < slot.start());
-        assert!(!slot.is_lost(ts(1_000), limit) && slot.is_lost(ts(1_002), limit) && !slot.is_lost(ts(9_000), None));
+        assert!(!slot.is_lost(ts(1_000), limit) && slot.is_lost(ts(1_002), limit) && !slot.is_lost(ts(9_000), no_limit));
         slot.idle_until = Lsn::at(ts(500)).0;
         slot.invalidate_if_lost(ts(1_002), limit);
         assert_eq!(slot.invalidated_ms, 0);
         slot.invalidate_if_lost(ts(1_502), limit);
-        assert!(slot.is_lost(ts(1_502), None));
+        assert!(slot.is_lost(ts(1_502), no_limit));
     }
 }

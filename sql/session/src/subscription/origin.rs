@@ -8,6 +8,9 @@
 //! One session at a time holds an origin. Its transactions lock the progress, check that the session is still the
 //! holder, and commit the new position together with their rows. So each remote transaction is applied exactly once,
 //! even if a former holder is still running on a node that is cut off.
+//!
+//! An unsafe recovery may take the position back, or leave it without its rows. The remote server would not send what it
+//! has seen confirmed, so nobody gets such an origin until an operator has set its position.
 
 use bytes::Bytes;
 use catalog::{
@@ -65,6 +68,9 @@ pub(crate) struct Progress {
     /// The last holder, unless it has released the origin. Its session may have ended.
     #[prost(message, optional, tag = "4")]
     pub holder: Option<Holder>,
+    /// The start of the timeline in which an operator has last set the position; see [`Client::timeline_start`].
+    #[prost(uint64, tag = "5")]
+    pub timeline_start: u64,
 }
 
 impl Holder {
@@ -141,6 +147,18 @@ impl Origin {
     /// Reads the newest progress.
     pub async fn newest_progress(&self, client: &Client) -> SqlResult<Progress> {
         Ok(self.own(self.progress(&client.begin().await?).await?))
+    }
+
+    /// Fails with 55000 if the origin's position is from before an unsafe recovery.
+    pub async fn check_timeline(&self, client: &Client) -> SqlResult<()> {
+        let start = client.timeline_start().await?.0;
+        if self.incarnation >= start || self.newest_progress(client).await?.timeline_start == start {
+            return Ok(());
+        }
+        let message = format!("replication origin \"{}\" is from before an unsafe recovery", self.name);
+        Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_detail("Remote transactions may be missing, or would be applied twice.")
+            .with_hint("Copy the tables anew, or accept a position with pg_replication_origin_advance."))
     }
 
     /// Returns error 55006 for an origin that another session holds.

@@ -10,7 +10,7 @@ use replication::Lsn;
 
 use crate::{
     session::Session,
-    subscription::origin::{self, Holder, Origin},
+    subscription::origin::{self, Holder, Origin, Progress},
 };
 
 /// The functions' names after `pg_replication_origin_`, in the order of their oids from [`FIRST_OID`].
@@ -110,9 +110,11 @@ impl Session {
             "advance" => {
                 let (origin, lsn) = (self.origin(name).await?, lsn_of(arguments.get(1))?);
                 let former = origin.former_holder(&client).await?;
-                origin
-                    .change(&client, former, |progress| (progress.remote_lsn, progress.holder) = (lsn.0, None))
-                    .await?;
+                let timeline_start = client.timeline_start().await?.0;
+                let set = |progress: &mut Progress| {
+                    (progress.remote_lsn, progress.holder, progress.timeline_start) = (lsn.0, None, timeline_start);
+                };
+                origin.change(&client, former, set).await?;
             }
             _ => return Ok(lsn_datum(self.origin(name).await?.newest_progress(&client).await?.remote_lsn)),
         }
@@ -160,6 +162,7 @@ impl Session {
         if self.transaction.routines.origin.is_some() {
             return Err(misplaced("cannot setup replication origin when one is already setup"));
         }
+        origin.check_timeline(&client).await?;
         let former = origin.former_holder(&client).await?;
         origin.change(&client, former, |progress| progress.holder = Some(holder)).await?;
         self.transaction.routines.origin =

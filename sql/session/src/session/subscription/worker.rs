@@ -111,7 +111,7 @@ impl Worker {
         let held = SessionOrigin { origin: origin.clone(), lsn: Lsn::default(), is_eager: true };
         self.session.transaction.routines.origin = Some(Box::new(held));
         tracing::info!(subscription = self.object.name, "the worker of a subscription has started");
-        let result = self.replicate(Lsn(progress.remote_lsn)).boxed().await;
+        let result = self.replicate(&origin, Lsn(progress.remote_lsn)).boxed().await;
         self.abandon();
         self.activity.pid = 0;
         let reported = match result {
@@ -142,7 +142,7 @@ impl Worker {
     }
 
     /// Copies the tables that need it, and follows the stream from `start`. Returns only to try a failed copy again.
-    async fn replicate(&mut self, start: Lsn) -> Result<(), WorkerError> {
+    async fn replicate(&mut self, origin: &Origin, start: Lsn) -> Result<(), WorkerError> {
         let txn = self.session.gateway.client().begin().await.map_err(SqlError::from)?;
         let (states, earlier) =
             (state::tables(&txn, self.object.id).await?, state::report(&txn, self.object.id).await?);
@@ -150,6 +150,7 @@ impl Worker {
         self.tables = states.into_iter().map(|state| (state.table, state)).collect();
         self.activity = Activity { pid: self.session.backend.pid, copied_table: 0, sent_us: 0, ..earlier.activity };
         self.activity.position = start.0;
+        origin.check_timeline(self.session.gateway.client()).await?;
         let mut publisher = self.connect().await?;
         self.report(|report| _ = report.failure.take_if(|failure| failure.is_transient)).await?;
         let began = self.now();

@@ -177,7 +177,8 @@ impl Acquisition {
     /// Verifies the slot's record, and writes the position `flushed` and the counts to it.
     async fn store(&self, flushed: Lsn) -> SqlResult<()> {
         let (name, holder, asked) = (self.slot.name.as_str(), self.slot.holder, self.config.clock.now());
-        let keep_time = slots::keep_time(self.catalog.current().roles());
+        let catalog = self.catalog.current();
+        let limits = slots::limits(&self.config.client, catalog.roles()).await?;
         let idle_until = self.backend.sender().as_ref().and_then(idle_position).unwrap_or_default();
         let (transactions, bytes) = std::mem::take(&mut self.state.lock().counts);
         let selection = self.state.lock().selection.clone();
@@ -188,13 +189,13 @@ impl Acquisition {
             let present = Lsn::at(Timestamp::new(now.physical_ms(), 0).prev());
             slot.confirmed = slot.confirmed.max(flushed.min(present).0);
             // Skip what the client has not confirmed only to save the slot, because another reader might want it.
-            if keep_time.is_some_and(|limit| age(slot.start(), now) > limit / 2)
+            if limits.keep_time.is_some_and(|limit| age(slot.start(), now) > limit / 2)
                 && idle_until.min(present) > slot.start()
             {
                 (slot.idle_until, slot.idle_selection) = (idle_until.min(present).0, selection.clone());
             }
             (slot.transactions, slot.bytes) = (slot.transactions + transactions, slot.bytes + bytes);
-            slot.invalidate_if_lost(now, keep_time);
+            slot.invalidate_if_lost(now, limits);
         };
         let start = match slots::update(&self.config.client, name, change).await? {
             None => Err(slots::missing(name)),

@@ -46,8 +46,12 @@ fn check_valid(slot: &Slot) -> SqlResult<()> {
     if slot.invalidated_ms == 0 {
         return Ok(());
     }
+    let cause = match slot.is_of_old_timeline {
+        true => "an unsafe recovery has begun a new timeline".to_owned(),
+        false => format!("it lagged by more than {}", slots::KEEP_TIME),
+    };
     Err(unusable(format!("cannot read from logical replication slot \"{}\"", slot.name))
-        .with_detail(format!("This slot has been invalidated because it lagged by more than {}.", slots::KEEP_TIME))
+        .with_detail(format!("This slot has been invalidated because {cause}."))
         .with_hint("Drop the slot, create it again, and copy the tables anew."))
 }
 
@@ -158,6 +162,7 @@ impl Session {
             confirmed: source.confirmed,
             idle_until: source.idle_until,
             idle_selection: source.idle_selection,
+            timeline_start: client.timeline_start().await?.0,
             holder: is_temporary.then(|| self.slot_holder(now)),
             ..Slot::default()
         };
@@ -196,12 +201,12 @@ impl Session {
                     return Err(slots::missing(name));
                 }
                 None => {
-                    let (claim, keep_time) = (self.backend.claim_slot(name), slots::keep_time(catalog.roles()));
-                    let expected = (seen.id, seen.holder);
+                    let limits = slots::limits(&client, catalog.roles()).await?;
+                    let (claim, expected) = (self.backend.claim_slot(name), (seen.id, seen.holder));
                     let take = move |slot: &mut Slot, now: Timestamp| {
                         if (slot.id, slot.holder) == expected {
                             slot.holder = Some(me);
-                            slot.invalidate_if_lost(now, keep_time);
+                            slot.invalidate_if_lost(now, limits);
                         }
                     };
                     if let Some(slot) = slots::update(&client, name, take).await?.filter(|slot| slot.holder == Some(me))
