@@ -46,6 +46,8 @@ pub enum Feature {
     MixedForeignKeys,
     /// Change feeds, replication slots, subscriptions and scheduled backups with their change log.
     LogicalReplication,
+    /// ALTER SYSTEM for settings other than those of logging and tracing.
+    SystemDefaults,
 }
 
 impl Feature {
@@ -61,6 +63,7 @@ impl Feature {
             | Feature::ExtensionTypes
             | Feature::RowVersions
             | Feature::MixedForeignKeys
+            | Feature::SystemDefaults
             | Feature::LogicalReplication => 3,
         }
     }
@@ -69,7 +72,7 @@ impl Feature {
     pub fn name(self) -> &'static str {
         match self {
             Feature::HashShardedIndexes => "a hash-sharded index",
-            Feature::SystemSettings => "ALTER SYSTEM for this setting",
+            Feature::SystemSettings | Feature::SystemDefaults => "ALTER SYSTEM for this setting",
             Feature::NamespaceGrants => "a grant on a KV namespace",
             Feature::Collations => "a collation",
             Feature::ExclusionConstraints => "an exclusion constraint",

@@ -130,7 +130,7 @@ pub(crate) fn unexpected(refusal: KeyErrorClass) -> Error {
     match refusal {
         KeyErrorClass::Error(error) => error,
         KeyErrorClass::Locked(lock) => {
-            Error::Corrupt(format!("unexpected lock on key {}", crate::error::hex(&lock.key)))
+            Error::Corrupt(format!("unexpected lock on key {}", crate::error::abridged(&lock.key)))
         }
         KeyErrorClass::CommitTsTooLow(ts) => {
             Error::Corrupt(format!("unexpected demand for a commit timestamp of {ts}"))

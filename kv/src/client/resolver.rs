@@ -111,7 +111,8 @@ impl Client {
         deadline: Deadline,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let why = || format!("key {} is locked by transaction {}", crate::error::hex(&lock.key), lock.start_ts);
+            let why =
+                || format!("key {} is locked by transaction {}", crate::error::abridged(&lock.key), lock.start_ts);
             match self.outcome_of(lock, wait.read_ts, deadline).await? {
                 TxnOutcome::Committed(commit_ts) => self.resolve(lock, commit_ts, wait.neighbours, deadline).await,
                 TxnOutcome::RolledBack => self.resolve(lock, Timestamp::ZERO, wait.neighbours, deadline).await,

@@ -3,7 +3,7 @@
 //! ```text
 //!   server ──► tools ──► platform    clock, background   real time, tasks, threads for bulk work
 //!      └───────────────────▲         data_dir            the locked data directory
-//!                                    tls                 certificates and their roles
+//!                                    tcp, tls            a connection's state; certificates and their roles
 //!                                    stubs, channels     generated gRPC code, and connections to nodes
 //! ```
 //!
@@ -15,6 +15,7 @@ pub mod channels;
 pub mod clock;
 pub mod data_dir;
 pub mod inline;
+pub mod tcp;
 pub mod tls;
 
 /// The generated gRPC clients and servers. They use the message types of `proto::wire`.

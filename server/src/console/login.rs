@@ -16,7 +16,7 @@ use pgwire::api::auth::sasl::scram::gen_salted_password;
 use platform::clock::{SystemClock, on_thread};
 use serde::Deserialize;
 use serde_json::json;
-use session::{Gateway, LoginRequest, RequiredCredential, SqlError, SqlState, Verifier};
+use session::{Gateway, LoginRequest, RequiredCredential, SqlError, SqlState, Verifier, catalog::CatalogSnapshot};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 use web_console::{logins::Secrets, security::RequestHead};
@@ -56,6 +56,20 @@ impl Viewer {
     /// roles may then be stale.
     pub fn is_admin(&self) -> bool {
         self.gateway.lease_age().is_some() && self.gateway.is_superuser(&self.identity.user)
+    }
+
+    /// Returns the catalog with the role as its current user: that of all databases for a superuser, and otherwise that
+    /// of the login's database.
+    pub fn catalog(&self) -> Result<CatalogSnapshot, ApiError> {
+        let all = self.gateway.known_catalog();
+        let user = role_oid(&self.gateway, &self.identity.user).ok_or_else(|| ApiError::forbidden("no such role"))?;
+        let catalog = match all.roles().is_superuser(user) {
+            true => all,
+            false => self.gateway.known_database(all.database(&self.identity.database)?.id),
+        };
+        let mut searched = catalog.searched().clone();
+        (searched.actor.user, searched.actor.session_user) = (user, user);
+        Ok(catalog.seen_from(searched))
     }
 }
 

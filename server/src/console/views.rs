@@ -11,7 +11,7 @@ use proto::keyspace;
 use serde::Serialize;
 use serde_json::json;
 use session::catalog::CatalogSnapshot;
-use table::codec::key_text::shown_border;
+use table::codec::key_text::{HIDDEN, is_readable, shown_border, visible_part};
 use web_console::{
     RETENTION_MS,
     attention::{self, Finding, Severity},
@@ -61,8 +61,8 @@ pub(super) async fn region(State(server): State<Arc<Server>>, viewer: Viewer, ur
     let (snapshot, id) = (snapshots::current(&server).await.latest.clone(), parameter(&uri, "id"));
     let region = snapshot.regions.iter().find(|region| Some(region.id) == id);
     let region = region.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "no such region"))?;
-    let catalog = viewer.gateway.known_catalog();
-    let tables = snapshots::table_names(&catalog);
+    let tables = snapshots::table_names(&viewer.gateway.known_catalog());
+    let catalog = viewer.catalog()?;
     json(&json!({
         "start": border(&catalog, &region.range.start),
         "end": border(&catalog, &region.range.end),
@@ -71,13 +71,15 @@ pub(super) async fn region(State(server): State<Arc<Server>>, viewer: Viewer, ur
     }))
 }
 
-/// Formats a region boundary as `flaredb.regions` shows it, or in hexadecimal if the key belongs to no table.
+/// Formats a region boundary as `flaredb.regions` shows it, or in hexadecimal if the key belongs to no table of the
+/// viewer's catalog.
 fn border(catalog: &CatalogSnapshot, key: &[u8]) -> String {
     let prefix = |storage_id| keyspace::table_prefix(keyspace::SQL_KEYSPACE, storage_id);
     match catalog.tables().find(|table| key.starts_with(&prefix(table.storage_id))) {
-        Some(table) if key.len() > keyspace::PREFIX_LEN => shown_border(table, key),
-        Some(table) => format!("start of {}", table.name),
-        None => hex::encode(key),
+        Some(table) if key.len() <= keyspace::PREFIX_LEN => format!("start of {}", table.name),
+        Some(table) if is_readable(catalog, table, key) => shown_border(table, key),
+        Some(_) => HIDDEN.to_owned(),
+        None => hex::encode(visible_part(catalog, None, key)),
     }
 }
 
@@ -101,9 +103,14 @@ pub(super) async fn charts(State(server): State<Arc<Server>>, _: Viewer, uri: Ur
     json(&json!({ "window": window, "charts": charts }))
 }
 
-/// `GET /api/replication`: returns the replication slots, the subscriptions and the backup schedule.
+/// `GET /api/replication`: returns the replication slots, the subscriptions and the backup schedule. The error of a
+/// subscription may hold rows, so only superusers see its text.
 pub(super) async fn replication(viewer: Viewer) -> Reply {
-    json(&replication_status::fetch(&viewer.gateway).await?)
+    let mut status = replication_status::fetch(&viewer.gateway).await?;
+    if !viewer.is_admin() {
+        status.subscriptions.iter_mut().flat_map(|own| &mut own.error).for_each(|error| *error = HIDDEN.to_owned());
+    }
+    json(&status)
 }
 
 /// `GET /api/attention`: returns the cluster's current problems, the most urgent first.

@@ -34,6 +34,7 @@ use tracing::{Instrument, Span};
 
 use super::{
     guard::{BadFrame, Frame, MalformedMessage},
+    keepalive::Keepalive,
     listener::{Counters, Phase},
     startup::fatal,
     wire::{MessageStream, WireError},
@@ -44,6 +45,7 @@ use crate::telemetry;
 pub struct Connection<'a, S> {
     wire: &'a mut MessageStream<S>,
     session: Session,
+    keepalive: Keepalive,
     phase: watch::Receiver<Phase>,
     /// Whether an extended-protocol message has failed, so that messages are skipped until Sync.
     skipping: bool,
@@ -93,10 +95,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     pub fn new(
         wire: &'a mut MessageStream<S>,
         session: Session,
+        keepalive: Keepalive,
         phase: watch::Receiver<Phase>,
         counters: &'a Counters,
     ) -> Self {
-        Connection { wire, session, phase, skipping: false, at_rest: false, counters }
+        Connection { wire, session, keepalive, phase, skipping: false, at_rest: false, counters }
     }
 
     /// Handles messages until the client leaves, the connection breaks or the node shuts down. If an error ends the
@@ -380,6 +383,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     /// Sends the results of the session's current query or portal.
     async fn steps(&mut self, mut formats: &[Format]) -> Result<(), MessageError> {
         while let Some(step) = self.session.next().await? {
+            self.keepalive.follow(&self.session);
             self.notices();
             let encoding = self.wire.encoding;
             let mut say = self.wire.say();
@@ -448,6 +452,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
 
     /// Writes pending notices, notifications and parameter changes, followed by ReadyForQuery.
     fn ready(&mut self) {
+        self.keepalive.follow(&self.session);
         self.notices();
         let status = self.session.rest();
         if status == TransactionStatus::Idle {

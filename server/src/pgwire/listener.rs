@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    os::fd::{AsFd, OwnedFd},
     panic::AssertUnwindSafe,
     sync::{
         Arc, LazyLock, OnceLock,
@@ -32,6 +33,7 @@ use tokio::{
 
 use super::{
     connection::Connection,
+    keepalive::Keepalive,
     login::{self, Caller},
     socket::Socket,
     startup::{self, StartupFailure},
@@ -257,13 +259,13 @@ impl SqlListener {
         let deadline = Instant::now() + self.config.startup_deadline;
         // On a timeout, continue anyway, so that the startup code can tell the client why it is disconnected.
         let first = timeout_at(deadline, permit.unless_evicted(permit.first_byte(&stream))).await.ok().transpose()?;
-        let mut stream = Socket::new(stream);
+        let (socket, mut stream) = (Arc::new(stream.as_fd().try_clone_to_owned()?), Socket::new(stream));
         let mut caller = Caller { permit, certificate: None, tls: None, deadline };
         // A client that starts with a TLS handshake uses libpq's `sslnegotiation=direct`.
         let direct = first == Some(tls::HANDSHAKE) && self.config.tls.is_some();
         if !direct {
             let mut wire = MessageStream::new(stream, self.budget.clone());
-            if !self.converse(&mut wire, &caller).boxed().await {
+            if !self.converse(&mut wire, &caller, &socket).boxed().await {
                 return Ok(());
             }
             stream = wire.into_stream();
@@ -277,13 +279,18 @@ impl SqlListener {
             return Err(io::Error::other("the client began with TLS and did not name the protocol (ALPN)"));
         }
         (caller.tls, caller.certificate) = (Some(accepted.binding), accepted.subject.map(|subject| subject.name));
-        self.converse(&mut MessageStream::new(accepted.stream, self.budget.clone()), &caller).boxed().await;
+        self.converse(&mut MessageStream::new(accepted.stream, self.budget.clone()), &caller, &socket).boxed().await;
         Ok(())
     }
 
     /// Serves a client and closes the connection, or returns `true` if the client switches to TLS on the same socket.
-    async fn converse<S: AsyncRead + AsyncWrite + Unpin>(&self, wire: &mut MessageStream<S>, caller: &Caller) -> bool {
-        match AssertUnwindSafe(self.session(wire, caller)).catch_unwind().await {
+    async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        wire: &mut MessageStream<S>,
+        caller: &Caller,
+        socket: &Arc<OwnedFd>,
+    ) -> bool {
+        match AssertUnwindSafe(self.session(wire, caller, socket)).catch_unwind().await {
             Ok(Ok(()) | Err(StartupFailure::Silent)) => {}
             Ok(Err(StartupFailure::Tls)) => return true,
             Ok(Err(StartupFailure::Refused(error))) => {
@@ -313,6 +320,7 @@ impl SqlListener {
         &self,
         wire: &mut MessageStream<S>,
         caller: &Caller,
+        socket: &Arc<OwnedFd>,
     ) -> Result<(), StartupFailure> {
         let identified = Box::pin(async {
             let hello = startup::hello(self, wire, caller.tls.is_some()).await?;
@@ -334,7 +342,8 @@ impl SqlListener {
         session.log_connection(&caller.permit.address.to_string(), if caller.tls.is_some() { "TLS" } else { "plain" });
         caller.permit.leave();
         let database = session.backend().database.id;
-        let serving = Connection::new(wire, session, self.phase.subscribe(), &self.counters).run();
+        let keepalive = Keepalive::start(Arc::clone(socket), &session, &self.tasks);
+        let serving = Connection::new(wire, session, keepalive, self.phase.subscribe(), &self.counters).run();
         session::catalog::user_types::in_session(database, serving).await;
         Ok(())
     }

@@ -19,6 +19,7 @@
 pub mod backend;
 mod connection;
 pub mod guard;
+mod keepalive;
 pub mod listener;
 pub mod login;
 mod recode;

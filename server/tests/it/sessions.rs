@@ -111,3 +111,19 @@ async fn a_terminated_session_runs_no_further_statement() {
     victim.send(&query("ROLLBACK")).await;
     assert_eq!(victim.until_closed().await[0].sqlstate(), "57P01");
 }
+
+#[tokio::test]
+async fn a_statement_whose_client_has_left_gives_its_locks_up() {
+    let port = Port::open().await;
+    let mut other = port.session().await;
+    other.run("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)").await;
+    other.run("ALTER SYSTEM SET client_connection_check_interval = 50").await;
+    let mut leaver = port.session().await;
+    leaver.run("SET tcp_keepalives_idle = '2min'; SET tcp_keepalives_count = 0; BEGIN; DELETE FROM t").await;
+    for (name, shown) in [("tcp_keepalives_idle", "120"), ("tcp_keepalives_count", "3")] {
+        assert_eq!(leaver.rows(&format!("SHOW {name}")).await, [[Some(shown.to_owned())]]);
+    }
+    leaver.send(&query("SELECT pg_sleep(3600)")).await;
+    drop(leaver);
+    assert_eq!(other.rows("DELETE FROM t RETURNING id").await.len(), 1);
+}

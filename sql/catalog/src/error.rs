@@ -597,15 +597,14 @@ impl From<kv::Error> for SqlError {
 fn deadlock_error(deadlock: &kv::deadlock::Deadlock) -> SqlError {
     let mut error = SqlError::new(SqlState::DEADLOCK_DETECTED, "deadlock detected");
     error.0.is_new_deadlock = true;
-    error.with_detail(deadlock_detail(deadlock)).with_hint("Repeat the transaction.")
-}
-
-/// Formats the detail of a deadlock error: the wait-for edges, then each transaction's statement.
-fn deadlock_detail(deadlock: &kv::deadlock::Deadlock) -> String {
-    let waits = deadlock.cycle.iter();
-    let edges = waits.clone().map(|wait| format!("Transaction {} waits for transaction {}.", wait.waiter, wait.holder));
-    let statements = waits.map(|wait| format!("Transaction {}: {}", wait.waiter, String::from_utf8_lossy(&wait.label)));
-    edges.chain(statements).collect::<Vec<_>>().join("\n")
+    let mut edges = Vec::new();
+    for wait in &deadlock.cycle {
+        // As in PostgreSQL, only the log gets the statements, which may hold values that the victim may not read.
+        let statement = String::from_utf8_lossy(&wait.label);
+        tracing::info!(target: "sql_log", transaction = %wait.waiter, %statement, "a statement is part of a deadlock");
+        edges.push(format!("Transaction {} waits for transaction {}.", wait.waiter, wait.holder));
+    }
+    error.with_detail(edges.join("\n")).with_hint("Repeat the transaction. See server log for query details.")
 }
 
 impl From<kv::PdError> for SqlError {

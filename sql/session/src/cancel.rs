@@ -184,6 +184,10 @@ impl CancelToken {
         let _ = self.0.terminated.set(why);
         self.cancel();
     }
+    /// Terminates the session with 08006, because its client is gone.
+    pub fn lose_client(&self) {
+        self.terminate(SqlError::new(SqlState::CONNECTION_FAILURE, "connection to client lost").fatal());
+    }
     /// Clears an earlier cancel request at the start of a new statement. A termination stays in effect.
     pub(crate) fn reset(&self) {
         self.0.requested.store(self.0.terminated.get().is_some(), Ordering::Release);

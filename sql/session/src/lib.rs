@@ -61,7 +61,8 @@ pub use pg::Encoding;
 pub use session::FunctionCall;
 pub use session::replication::{CommandOutput, CommandResponse, StreamMessage, WalSender};
 pub use session::{
-    CopyFormat, LocalSession, RowBatch, RowShape, Session, StatementDescription, Step, TransactionStatus,
+    ConnectionSettings, CopyFormat, LocalSession, RowBatch, RowShape, Session, StatementDescription, Step,
+    TransactionStatus,
 };
 pub use statement::parse::{FUNCTION_THREAD_STACK_BYTES, THREAD_STACK_BYTES};
 pub use subscription::SubscriptionStatus;

@@ -44,7 +44,7 @@ fn json(command: &mut Command) -> Result<Value> {
 }
 
 /// Waits until the status of the schedule meets a condition, and returns that status.
-async fn status_when(node: &Node, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+pub(super) async fn status_when(node: &Node, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
     wait::until(what, READY_LIMIT, || async {
         let status = json(node.command("backup").args(["schedule", "show"]))?;
         ensure!(holds(&status), "{status}");
@@ -54,7 +54,7 @@ async fn status_when(node: &Node, what: &str, holds: impl Fn(&Value) -> bool) ->
 }
 
 /// Returns a restorable time after all commits so far.
-async fn next_restorable_time(node: &Node) -> String {
+pub(super) async fn next_restorable_time(node: &Node) -> String {
     let now = r#"SELECT to_char(clock_timestamp() AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.MS"Z"')"#;
     let now = rows(&node.connect().await.unwrap(), now).await;
     let is_past = |status: &Value| status["restorable_to"].as_str().is_some_and(|to| to > now.as_str());
@@ -132,12 +132,12 @@ async fn a_wrong_delete_is_undone_from_an_encrypted_log() {
     assert_eq!(rows(&connect(&(from.connection() + " dbname=before")).await.unwrap(), CONTENTS).await, expected);
 }
 
-fn set_schedule(node: &Node, place: &Path, options: &[&str]) {
+pub(super) fn set_schedule(node: &Node, place: &Path, options: &[&str]) {
     let mut command = node.command("backup");
     output(command.args(["schedule", "set", "--log-every", "100ms"]).args(options).arg("--to").arg(place)).unwrap();
 }
 
-fn verify(place: &Path, time: &str) -> Result<String> {
+pub(super) fn verify(place: &Path, time: &str) -> Result<String> {
     output(Command::new(binary()).args(["backup", "verify", "--to-time", time, "--from"]).arg(place))
 }
 

@@ -4,11 +4,14 @@ use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use tests::{
-    cluster::{Cluster, Node},
+    cluster::{self, Cluster, Node, connect, output, refusal},
     wait,
 };
 
-use super::placement::{fill, rows, store_of, whole};
+use super::{
+    placement::{fill, rows, store_of, whole},
+    point_in_time::{next_restorable_time, set_schedule, status_when, verify},
+};
 
 /// The time limit for the surviving node to elect itself in every region.
 const ALONE_LIMIT: Duration = Duration::from_secs(60);
@@ -98,4 +101,64 @@ async fn a_cluster_that_lost_its_quorum_goes_on_with_one_store() {
         client.batch_execute("INSERT INTO later VALUES (1)").await.context("a write through a new node")
     })
     .await;
+}
+
+/// Restores the database `postgres` at `time` under a new name, and returns the ids in its table `t`.
+async fn restored_ids(node: &Node, place: &Path, time: &str, name: &str) -> String {
+    let arguments = ["--from", text(place), "--to-time", time, "--database", "postgres", "--as", name];
+    output(node.command("restore").args(arguments)).expect("the time is restorable");
+    let client = connect(&format!("{} dbname={name}", node.connection())).await.expect("the database exists");
+    cluster::rows(&client, "SELECT array_agg(id ORDER BY id) FROM t").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_begins_a_new_timeline_and_the_old_one_stays_restorable() {
+    let mut cluster = Cluster::start_ready(3).await;
+    let (place, node) = (cluster.dir().join("backups"), &cluster.nodes()[0]);
+    let lost = [1, 2].map(|n| store_of(node, &cluster.nodes()[n]).expect("it is there").to_string()).join(",");
+    let client = node.connect().await.expect("it serves");
+    cluster::rows(&client, "SELECT pg_create_logical_replication_slot('feed', 'pgoutput')").await;
+    cluster::rows(&client, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)").await;
+    cluster::rows(&client, "SELECT pg_replication_origin_create('upstream')").await;
+    set_schedule(node, &place, &[]);
+    // These waits also give the first node's replicas the time to get everything so far.
+    next_restorable_time(node).await;
+    next_restorable_time(node).await;
+
+    cluster.terminate(0);
+    let node = &cluster.nodes()[1];
+    wait::until("the majority writes", ALONE_LIMIT, || async {
+        Ok(node.connect().await?.batch_execute("INSERT INTO t VALUES (2) ON CONFLICT DO NOTHING").await?)
+    })
+    .await;
+    let before = next_restorable_time(node).await;
+    cluster.kill_all(&[1, 2]);
+    let (survey, plan, node) = (cluster.dir().join("survey"), cluster.dir().join("plan"), &cluster.nodes()[0]);
+    let (survey, plan, data) = (text(&survey), text(&plan), text(node.data_dir()));
+    node.ctl(&["unsafe-recover", "survey", "--data-dir", data, "--out", survey]).expect("a survey");
+    node.ctl(&["unsafe-recover", "plan", "--lost", &lost, "--out", plan, survey]).expect("a plan");
+    node.ctl(&["unsafe-recover", "apply", "--data-dir", data, "--plan", plan, "--yes"]).expect("a recovery");
+
+    cluster.start(0);
+    let node = &cluster.nodes()[0];
+    let is_new = |status: &serde_json::Value| status["restorable_to"].as_str().is_some_and(|to| to > before.as_str());
+    let status = status_when(node, "the new timeline is restorable", is_new).await;
+    let client = node.connect().await.expect("it serves");
+    cluster::rows(&client, "INSERT INTO t VALUES (3)").await;
+    let after = next_restorable_time(node).await;
+    assert_eq!(restored_ids(node, &place, &before, "old").await, "{1,2}");
+    assert_eq!(restored_ids(node, &place, &after, "new").await, "{1,3}");
+    let gap = status["last_gap_at"].as_str().expect("the gap is shown");
+    assert!(gap >= before.as_str(), "{status}");
+    let in_gap = cluster::rows(&client, &format!("SELECT '{gap}'::timestamptz + '10ms'")).await;
+    assert!(verify(&place, &in_gap).expect_err("no past").to_string().contains("has a gap"));
+
+    assert_eq!(refusal(&client, "SELECT pg_replication_slot_advance('feed', 'FFFFFFFF/0')").await, "55000");
+    cluster::rows(&client, "SELECT pg_create_logical_replication_slot('later', 'pgoutput')").await;
+    let slots = "SELECT slot_name, wal_status FROM pg_replication_slots ORDER BY 1";
+    assert_eq!(cluster::rows(&client, slots).await, "feed|lost\nlater|reserved");
+    let set_up = "SELECT pg_replication_origin_session_setup('upstream')";
+    assert_eq!(refusal(&client, set_up).await, "55000");
+    cluster::rows(&client, "SELECT pg_replication_origin_advance('upstream', '0/1')").await;
+    cluster::rows(&client, set_up).await;
 }

@@ -27,6 +27,7 @@ const GATED: &[(u32, &str)] = &[
     (3, "CREATE TEXT SEARCH CONFIGURATION words (COPY = english)"),
     (3, "CREATE TYPE pair AS (a int, b int); CREATE TABLE pairs OF pair"),
     (3, "SELECT lo_create(0)"),
+    (3, "ALTER SYSTEM SET idle_session_timeout = '1d'"),
     (3, "SELECT pg_logical_emit_message(true, 'prefix', 'content')"),
     (3, "CREATE PUBLICATION inserts FOR TABLE t WITH (publish = 'insert')"),
     (3, "CREATE SUBSCRIPTION later CONNECTION '' PUBLICATION p WITH (connect = false)"),

@@ -1,30 +1,33 @@
 //! The rows of the system table `flaredb.jobs`.
 
 use catalog::{
-    CatalogSnapshot, Table,
+    CatalogSnapshot, Table, acl,
     error::SqlResult,
-    role::READ_ALL_STATS,
     system::table::{SystemTable, text},
     types::Datum,
 };
 use proto::wire::{JobKind, JobState, JobStatus, ListJobsRequest, gateway_request::Body};
+use table::codec::key_text::HIDDEN;
 
 use super::{
     rows::{number, table_at},
     sessions::time,
 };
 
-/// Adds a row for each background job of the nodes that answer. A job's error message may contain a key, so only
-/// members of `pg_read_all_stats` see it.
+/// Adds a row for each background job of the nodes that answer. A job's error message may contain a key or a value,
+/// so only those who may read the job's whole table see it.
 pub(super) async fn fetch(
     rows: &mut SystemTable,
     client: &kv::Client,
     catalog: &CatalogSnapshot,
     tables: &[Table],
 ) -> SqlResult<()> {
-    let sees_errors = catalog.acts_as(catalog.user(), READ_ALL_STATS);
     for gateway in client.ask_gateways(Body::ListJobs(ListJobsRequest {})).await? {
-        gateway.jobs.iter().for_each(|status| job(rows, status, table_at(tables, &status.key), sees_errors));
+        for status in &gateway.jobs {
+            let table = table_at(tables, &status.key);
+            let sees_errors = catalog.is_superuser() || table.is_some_and(|own| catalog.has_whole(own, acl::SELECT));
+            job(rows, status, table, sees_errors);
+        }
     }
     Ok(())
 }
@@ -44,7 +47,7 @@ fn job(rows: &mut SystemTable, job: &JobStatus, table: Option<&Table>, sees_erro
         JobState::Succeeded => "succeeded",
         JobState::Failed => "failed",
     };
-    let last_error = if sees_errors { &job.last_error } else { "<insufficient privilege>" };
+    let last_error = if sees_errors { &job.last_error } else { HIDDEN };
     rows.push(&[
         ("store_id", number(job.store_id)),
         ("job_id", number(job.id)),

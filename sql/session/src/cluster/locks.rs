@@ -38,7 +38,13 @@ fn name(transaction: u64) -> String {
 }
 
 /// Adds the row of `flaredb.locks` for a row lock that is held or awaited.
-pub(super) fn lock(rows: &mut SystemTable, store: StoreId, lock: &RowLockStatus, tables: &[Table], owners: &Owners) {
+pub(super) fn lock(
+    rows: &mut SystemTable,
+    store: StoreId,
+    lock: &RowLockStatus,
+    (catalog, tables): (&CatalogSnapshot, &[Table]),
+    owners: &Owners,
+) {
     let table = match table_of_queue(&lock.key) {
         Some(id) => tables.iter().find(|table| table.id == id),
         None => table_at(tables, &lock.key),
@@ -48,7 +54,7 @@ pub(super) fn lock(rows: &mut SystemTable, store: StoreId, lock: &RowLockStatus,
         (Some(Name::One(key)), _) => text(format!("advisory lock {key}")),
         (Some(Name::Two(first, second)), _) => text(format!("advisory lock {first}, {second}")),
         (None, Some(_)) => text("table lock"),
-        (None, None) => pretty(tables, &lock.key),
+        (None, None) => pretty((catalog, tables), &lock.key),
     };
     let waits_for: Vec<String> = lock.waits_for.iter().map(|holder| name(*holder)).collect();
     rows.push(&[

@@ -16,7 +16,7 @@ use proto::{
     KeyRange, keyspace,
     wire::{OperatorState, PeerRole, PlacementPolicy, RegionPlacement, RegionStatus, StoreState},
 };
-use table::codec::key_text::{index_name, shown_border};
+use table::codec::key_text::{HIDDEN, index_name, is_readable, shown_border, visible_part};
 
 use super::{
     View, locks,
@@ -54,7 +54,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
             let operators = pd.operators(false).await?;
             let busy: BTreeMap<u64, u64> = operators.iter().map(|op| (op.region_id, op.id)).collect();
             for status in all_regions(pd).await? {
-                region(&mut rows, &status, tables, &busy);
+                region(&mut rows, &status, (catalog, tables), &busy);
             }
         }
         View::RegionPeers => all_regions(pd).await?.iter().for_each(|status| peers(&mut rows, status)),
@@ -87,7 +87,9 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
             let owners = Owners::of(&sessions);
             match view {
                 View::Locks => {
-                    locks.iter().for_each(|(store, lock)| locks::lock(&mut rows, *store, lock, tables, &owners));
+                    locks
+                        .iter()
+                        .for_each(|(store, lock)| locks::lock(&mut rows, *store, lock, (catalog, tables), &owners));
                     sessions.iter().for_each(|(store, session)| locks::safe_snapshot(&mut rows, *store, session));
                 }
                 View::PgLocks => {
@@ -141,15 +143,22 @@ pub(super) fn table_at<'a>(tables: &'a [Table], key: &[u8]) -> Option<&'a Table>
     tables.iter().find(|t| space == keyspace::SQL_KEYSPACE && t.storage_id == storage)
 }
 
-pub(super) fn pretty(tables: &[Table], key: &[u8]) -> Datum {
+/// Formats a key as its columns' values, if the current user may read them.
+pub(super) fn pretty((catalog, tables): (&CatalogSnapshot, &[Table]), key: &[u8]) -> Datum {
     match table_at(tables, key) {
-        Some(table) if key.len() > keyspace::PREFIX_LEN => text(shown_border(table, key)),
-        Some(table) => text(format!("start of {}", table.shown_name())),
+        Some(table) if key.len() <= keyspace::PREFIX_LEN => text(format!("start of {}", table.shown_name())),
+        Some(table) if is_readable(catalog, table, key) => text(shown_border(table, key)),
+        Some(_) => text(HIDDEN),
         None => Datum::Null,
     }
 }
 
-fn region(rows: &mut SystemTable, status: &RegionStatus, tables: &[Table], busy: &BTreeMap<u64, u64>) {
+fn region(
+    rows: &mut SystemTable,
+    status: &RegionStatus,
+    (catalog, tables): (&CatalogSnapshot, &[Table]),
+    busy: &BTreeMap<u64, u64>,
+) {
     let region = status.region.clone().unwrap_or_default();
     let (range, epoch) = (region.range.unwrap_or_default(), region.epoch.unwrap_or_default());
     let load = status.load.unwrap_or_default();
@@ -165,16 +174,17 @@ fn region(rows: &mut SystemTable, status: &RegionStatus, tables: &[Table], busy:
         let secondary = index_name(t, &range.start_key).map(str::to_owned);
         secondary.or_else(|| t.primary_key.clone())
     });
+    let visible = |key: &[u8]| text(hex(visible_part(catalog, table_at(tables, key).map(|table| &**table), key)));
     rows.push(&[
         ("region_id", number(region.id)),
-        ("start_key", text(hex(&range.start_key))),
-        ("end_key", text(hex(&range.end_key))),
+        ("start_key", visible(&range.start_key)),
+        ("end_key", visible(&range.end_key)),
         ("table_schema", table.map_or(Datum::Null, |t| text(&t.schema))),
         ("table_name", table.map_or(Datum::Null, |t| text(&t.name))),
         ("table_names", text(names.join(","))),
         ("index_name", index.map_or(Datum::Null, text)),
-        ("start_pretty", pretty(tables, &range.start_key)),
-        ("end_pretty", pretty(tables, &range.end_key)),
+        ("start_pretty", pretty((catalog, tables), &range.start_key)),
+        ("end_pretty", pretty((catalog, tables), &range.end_key)),
         ("conf_version", number(epoch.conf_ver)),
         ("version", number(epoch.version)),
         ("leader_store", optional(status.leader.map(|l| l.store_id))),

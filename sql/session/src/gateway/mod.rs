@@ -343,7 +343,7 @@ impl Gateway {
     }
 
     /// Returns the newest known catalog of one database.
-    pub(crate) fn known_database(&self, database: u32) -> Arc<CatalogSnapshot> {
+    pub fn known_database(&self, database: u32) -> Arc<CatalogSnapshot> {
         self.catalog.get().map(|catalog| catalog.of(database)).unwrap_or_default()
     }
 

@@ -6,13 +6,13 @@
 //!   Region 4 on store 2: 1 point
 //! ```
 
-use catalog::{TableDescriptor, error::SqlResult};
+use catalog::{CatalogSnapshot, TableDescriptor, error::SqlResult};
 use planner::explain::{ExplainNode, Property};
-use proto::KeyRange;
+use proto::{KeyRange, keyspace::split_prefix};
 use table::{
     codec::{
         KeyForm,
-        key_text::{shown_key, shown_range},
+        key_text::{is_readable, shown_key, shown_range},
     },
     read::bounds::{Spans, prefix_end},
 };
@@ -24,7 +24,12 @@ use crate::scalar::Env;
 const SHOWN_LINES: usize = 8;
 
 /// Returns the single EXPLAIN node of a statement that runs as direct key accesses.
-pub async fn node(plan: &KeyPlan, client: &kv::Client, env: &Env<'_>) -> SqlResult<ExplainNode> {
+pub async fn node(
+    plan: &KeyPlan,
+    client: &kv::Client,
+    catalog: &CatalogSnapshot,
+    env: &Env<'_>,
+) -> SqlResult<ExplainNode> {
     let table = &plan.target().table;
     let (operation, preposition) = match plan {
         KeyPlan::Read(_) => ("Select", "from"),
@@ -40,7 +45,7 @@ pub async fn node(plan: &KeyPlan, client: &kv::Client, env: &Env<'_>) -> SqlResu
     let mut lines = Vec::from_iter(index.map(|name| format!("By index {name}, then its rows")));
     let form = plan.index().map_or_else(|| KeyForm::primary(table), |index| index.form().clone());
     match run::spans(plan, env)? {
-        Some(spans) => lines.extend(span_lines(client, table, &form, spans).await?),
+        Some(spans) => lines.extend(span_lines(client, catalog, table, &form, spans).await?),
         None => lines.push("A new key for each row".to_owned()),
     }
     node.properties.push(("Placement", Property::Lines(lines)));
@@ -49,6 +54,7 @@ pub async fn node(plan: &KeyPlan, client: &kv::Client, env: &Env<'_>) -> SqlResu
 
 async fn span_lines(
     client: &kv::Client,
+    catalog: &CatalogSnapshot,
     table: &TableDescriptor,
     form: &KeyForm,
     spans: Spans,
@@ -64,13 +70,25 @@ async fn span_lines(
             ranges,
         ),
     };
-    Ok([abridge(lines), region_lines(client, &ranges, noun).await?].concat())
+    Ok([abridge(lines), region_lines(client, catalog, &ranges, noun).await?].concat())
 }
 
 /// Returns an EXPLAIN line for each region that holds some of these sorted ranges. `noun` is the word for a range.
-pub async fn region_lines(client: &kv::Client, ranges: &[KeyRange], noun: &str) -> SqlResult<Vec<String>> {
+///
+/// A user who may not read the keys gets no lines, because a few such questions would find the key of a region's border.
+pub async fn region_lines(
+    client: &kv::Client,
+    catalog: &CatalogSnapshot,
+    ranges: &[KeyRange],
+    noun: &str,
+) -> SqlResult<Vec<String>> {
     let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { return Ok(vec!["No keys".to_owned()]) };
     let mut lines = Vec::new();
+    let storage_id = split_prefix(&first.start).map(|(_, storage_id, ..)| storage_id);
+    if catalog.tables().any(|table| Some(table.storage_id) == storage_id && !is_readable(catalog, table, &first.start))
+    {
+        return Ok(lines);
+    }
     for route in client.regions(&KeyRange::new(first.start.clone(), last.end.clone())).await? {
         let count = ranges.iter().filter(|range| range.intersect(&route.part).is_some()).count();
         if count > 0 {

@@ -230,7 +230,9 @@ mod tests {
         let limit = SlotLimits { keep_time: Some(Duration::from_secs(1)), ..no_limit };
         assert!(slot.is_lost(ts(0), SlotLimits { timeline_start: ts(0), ..no_limit }));
         assert!(slot.restart_lsn() < slot.start());
-        assert!(!slot.is_lost(ts(1_000), limit) && slot.is_lost(ts(1_002), limit) && !slot.is_lost(ts(9_000), no_limit));
+        assert!(
+            !slot.is_lost(ts(1_000), limit) && slot.is_lost(ts(1_002), limit) && !slot.is_lost(ts(9_000), no_limit)
+        );
         slot.idle_until = Lsn::at(ts(500)).0;
         slot.invalidate_if_lost(ts(1_002), limit);
         assert_eq!(slot.invalidated_ms, 0);

@@ -287,6 +287,7 @@ impl Session {
     pub fn count_abnormal_end(&self, error: Option<&SqlError>) {
         self.transaction.cumulative.counters.count_event(match error {
             None => Counter::AbandonedSessions,
+            Some(error) if error.sqlstate == SqlState::CONNECTION_FAILURE => Counter::AbandonedSessions,
             Some(error) if error.sqlstate == SqlState::ADMIN_SHUTDOWN => Counter::KilledSessions,
             Some(_) => Counter::FatalSessions,
         });

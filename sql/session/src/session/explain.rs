@@ -217,11 +217,11 @@ impl Session {
             trips.include(&measured.round_trips);
             measured.columnar.iter().for_each(|top| include_columnar(&trips, top));
         }
-        let scope = HostScope { query: Some(query), ..HostScope::default() };
+        let (scope, catalog) = (HostScope { query: Some(query), ..HostScope::default() }, self.snapshot());
         let plan = self.with_runtime(query.statement().names(), scope, |host, runtime| {
             executor.describe_columnar_leaves(host, runtime)?;
             let regions = |ranges: &[KeyRange]| {
-                let lines = host.guard.block_on(region_lines(gateway.client(), ranges, "range")).flatten();
+                let lines = host.guard.block_on(region_lines(gateway.client(), &catalog, ranges, "range")).flatten();
                 lines.unwrap_or_else(|error| vec![format!("Regions unknown: {}", error.message)])
             };
             let instrumentation = &executor.state.instrumentation;
@@ -239,7 +239,7 @@ impl Session {
     ) -> SqlResult<QueryReport> {
         let (now_us, settings) = (self.now_us(), self.settings.format.clone());
         let env = Env { row: &[], params: &portal.params, now_us, settings: &settings };
-        let mut plan = keyplan::explain::node(key_plan, self.gateway.client(), &env).await?;
+        let mut plan = keyplan::explain::node(key_plan, self.gateway.client(), &self.snapshot(), &env).await?;
         let (began, trips) = (self.gateway.config().clock.now(), RoundTrips::default());
         if !options.analyze {
             return Ok(QueryReport { plan, time: Duration::ZERO, trips });

@@ -21,7 +21,7 @@ const SWITCHES: &str = "\
 
 /// Numeric settings with an optional unit, as `name=default`.
 const AMOUNTS: &str = "\
-    backend_flush_after=0 client_connection_check_interval=0 commit_delay=0 commit_siblings=5 cpu_index_tuple_cost=0.005 \
+    backend_flush_after=0 commit_delay=0 commit_siblings=5 cpu_index_tuple_cost=0.005 \
     cpu_operator_cost=0.0025 cpu_tuple_cost=0.01 cursor_tuple_fraction=0.1 \
     effective_cache_size=4GB effective_io_concurrency=1 from_collapse_limit=8 geqo_effort=5 geqo_generations=0 geqo_pool_size=0 \
     geqo_seed=0 geqo_selection_bias=2 geqo_threshold=12 gin_pending_list_limit=4MB hash_mem_multiplier=2 jit_above_cost=100000 \

@@ -1,14 +1,11 @@
 //! The settings that control a session's logging and tracing (manual, 20.8). Pure logic, without I/O.
-//!
-//! ALTER SYSTEM changes them for all sessions, including open ones. A value set by the session, or a default of its
-//! role or database, takes precedence.
 
 use std::time::Duration;
 
 /// The fraction of statements that are traced, 0 to 1.
 pub(super) const TRACE_SAMPLE_RATE: &str = "flaredb.trace_sample_rate";
 
-/// The settings that ALTER SYSTEM can change: those of logging and tracing, and the limits of replication.
+/// The settings of logging and tracing.
 pub(super) const NAMES: &[&str] = &[
     "deadlock_timeout",
     "log_connections",
@@ -19,9 +16,7 @@ pub(super) const NAMES: &[&str] = &[
     "log_parameter_max_length",
     "log_replication_commands",
     "log_statement",
-    "wal_sender_timeout",
     TRACE_SAMPLE_RATE,
-    crate::replication_slots::KEEP_TIME,
 ];
 
 /// The values of `log_statement`. Each logs the statements of its own class and of the classes before it.
@@ -39,7 +34,7 @@ pub enum LogClass {
 }
 
 /// The parsed values of a session's logging and tracing settings.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct LogSettings {
     pub statement: LogClass,
     /// `log_min_duration_statement`; `None` turns the logging of slow statements off.

@@ -48,6 +48,7 @@ mod batch;
 mod clock;
 mod command;
 mod connect;
+mod connection_settings;
 mod constraints;
 mod copy;
 mod copy_insert;
@@ -138,6 +139,7 @@ use crate::{
     thread,
 };
 
+pub use connection_settings::ConnectionSettings;
 pub use function_call::FunctionCall;
 pub use local::LocalSession;
 pub use step::{CopyFormat, RowBatch, RowShape, Step};
@@ -317,6 +319,10 @@ impl Session {
     /// Returns a token with which another task can cancel the running statement or terminate the session.
     pub fn cancel_token(&self) -> CancelToken {
         self.backend.cancel.clone()
+    }
+    /// Returns the current settings for the client's socket.
+    pub fn connection_settings(&self) -> ConnectionSettings {
+        self.settings.connection
     }
     /// Returns the encoding of the text that the client sends and receives.
     pub fn client_encoding(&self) -> pg::Encoding {

@@ -1,6 +1,8 @@
 //! A session's settings: SET, SHOW and RESET, and the changes that ParameterStatus reports to the client. Pure logic,
 //! without I/O.
 
+mod system;
+
 use std::{
     collections::{BTreeMap, HashMap},
     sync::{Arc, LazyLock},
@@ -19,10 +21,12 @@ use executor::plan_cache::PlanCacheMode;
 use planner::plan::ColumnarMode;
 use table::write::Isolation;
 
+pub(super) use self::system::SystemAssignment;
 use super::{
+    connection_settings::{self, ConnectionSettings},
     ignored_settings::{self, IgnoredSetting},
     log_settings::{self, LogSettings, TRACE_SAMPLE_RATE},
-    setting_descriptions::{canonical_amount, flags_of, with_choices},
+    setting_descriptions::{DESCRIBED, canonical_amount, flags_of, in_unit, with_choices},
     setting_values::{
         check_custom_name, check_threshold, date_format, date_style, duration, interval_style, invalid, is_custom_name,
         seed, shown_duration, timeout, unchangeable, unrecognized,
@@ -53,6 +57,8 @@ enum Kind {
     Duration,
     /// Like `Duration`, but at least 1 ms.
     PositiveDuration,
+    /// An option of the client's socket. It is shown as a plain number in the setting's unit, and 0 selects the default.
+    SocketOption,
     /// A time zone name or a UTC offset.
     TimeZone,
     /// How dates are written, and the order of day, month and year.
@@ -146,10 +152,11 @@ const ROWS: &[Row] = &[
     row("max_prepared_transactions", "0", Kind::Fixed, false),
     row("block_size", "8192", Kind::Fixed, false),
     row("synchronize_seqscans", "on", BOOL, false),
-    row("tcp_keepalives_idle", "0", Kind::Free, false),
-    row("tcp_keepalives_interval", "0", Kind::Free, false),
-    row("tcp_keepalives_count", "0", Kind::Free, false),
-    row("tcp_user_timeout", "0", Kind::Free, false),
+    row("tcp_keepalives_idle", "60", Kind::SocketOption, false),
+    row("tcp_keepalives_interval", "10", Kind::SocketOption, false),
+    row("tcp_keepalives_count", "3", Kind::SocketOption, false),
+    row("tcp_user_timeout", "0", Kind::SocketOption, false),
+    row("client_connection_check_interval", "10s", Kind::Duration, false),
     row(WITH_OIDS, "off", Kind::DefaultOnly, false),
     row("ssl_renegotiation_limit", "0", Kind::Integer(0, 0), false),
     row("array_nulls", "on", Kind::DefaultOnly, false),
@@ -184,15 +191,7 @@ const ROWS: &[Row] = &[
 ];
 
 /// The settings in [`ROWS`] that are accepted but have no effect. The module `ignored_settings` lists more of them.
-const IGNORED: [&str; 7] = [
-    "geqo",
-    "jit",
-    "synchronous_commit",
-    "tcp_keepalives_count",
-    "tcp_keepalives_idle",
-    "tcp_keepalives_interval",
-    "tcp_user_timeout",
-];
+const IGNORED: [&str; 3] = ["geqo", "jit", "synchronous_commit"];
 
 /// Returns the default of a setting that FlareDB accepts and ignores; `None` for any other name.
 pub(super) fn default_of_ignored(name: &str) -> Option<&'static str> {
@@ -283,6 +282,8 @@ pub struct Settings {
     /// The cluster-wide values set by ALTER SYSTEM, which are stored in the catalog's `Roles` record. They apply unless
     /// the session has set its own value.
     system: Option<Arc<Roles>>,
+    /// The parsed settings of the client's socket.
+    pub(super) connection: ConnectionSettings,
     /// Whether LOAD has reserved the prefix `plpgsql.` for that language's own settings.
     reserves_plpgsql: bool,
 }
@@ -327,8 +328,8 @@ pub(super) struct Identity {
 struct Frame {
     /// The oid and name of the function's owner, if it is SECURITY DEFINER.
     user: Option<(u32, String)>,
-    /// The settings that the function's SET clauses change, with the values to restore.
-    outer: Vec<(String, String)>,
+    /// The settings that the function's SET clauses change, with the values to restore. `None` is an inherited value.
+    outer: Vec<(String, Option<String>)>,
     /// The values whose roles to restore, if a SET clause changes `role` or `session_authorization`.
     outer_roles: Option<Arc<StoredValues>>,
     /// True for a security-restricted operation, which must leave nothing behind that runs as the session's user.
@@ -339,6 +340,8 @@ struct Frame {
 #[derive(Clone, Debug)]
 struct StoredValues {
     rows: Vec<String>,
+    /// Whether each of `rows` was set by the session, its client, its role or its database. The others follow ALTER SYSTEM.
+    assigned: [bool; ROWS.len()],
     own: BTreeMap<String, String>,
     identity: Identity,
 }
@@ -377,7 +380,10 @@ impl Values {
         }
         let held = Arc::make_mut(&mut self.0);
         match place(name) {
-            Ok(SettingSlot::BuiltIn(at)) => held.rows[at].clone_from(&settings.values.rows[at]),
+            Ok(SettingSlot::BuiltIn(at)) => {
+                held.rows[at].clone_from(&settings.values.rows[at]);
+                held.assigned[at] = settings.values.assigned[at];
+            }
             Ok(SettingSlot::Custom(name)) => {
                 let value = settings.values.own.get(&name).cloned().unwrap_or_default();
                 held.own.insert(name, value);
@@ -428,10 +434,10 @@ fn place(name: &str) -> SqlResult<SettingSlot> {
 
 impl Default for Settings {
     fn default() -> Self {
-        let first_value = |row: &Row| if log_settings::NAMES.contains(&row.name) { "" } else { row.default };
-        let rows = ROWS.iter().map(|row| first_value(row).to_owned()).collect();
+        let default = |name: &str| ROWS[PLACES[name]].default;
         let values = Arc::new(StoredValues {
-            rows,
+            rows: ROWS.iter().map(|row| row.default.to_owned()).collect(),
+            assigned: [false; ROWS.len()],
             own: BTreeMap::new(),
             identity: Identity { session_user: POSTGRES_OID, role: None },
         });
@@ -449,7 +455,7 @@ impl Default for Settings {
             columnar: ColumnarMode::Auto,
             plan_cache_mode: PlanCacheMode::Auto,
             client_encoding: pg::Encoding::default(),
-            log: LogSettings::default(),
+            log: LogSettings::parse(default),
             track_functions: TrackFunctions::None,
             row_security: true,
             replica: false,
@@ -466,6 +472,7 @@ impl Default for Settings {
             frames: Vec::new(),
             generation: 0,
             system: None,
+            connection: ConnectionSettings::parse(default),
             reserves_plpgsql: false,
         }
     }
@@ -524,9 +531,13 @@ impl Settings {
     /// Applies a function's SET clauses and SECURITY DEFINER user. Even after an error, the caller must undo them with
     /// `leave_frames`.
     pub(super) fn enter_frame(&mut self, settings: &[(&str, String)], user: Option<(u32, String)>) -> SqlResult<()> {
-        let outer =
-            settings.iter().map(|(name, _)| ((*name).to_owned(), self.show(name).unwrap_or_default().to_owned()));
-        self.frames.push(Frame { user, outer: outer.collect(), outer_roles: None, is_restricted: false });
+        let own_value = |name: &str| match place(name) {
+            Ok(SettingSlot::BuiltIn(at)) if !self.values.assigned[at] => None,
+            _ => Some(self.show(name).unwrap_or_default().to_owned()),
+        };
+        let outer = settings.iter().map(|(name, _)| ((*name).to_owned(), own_value(name)));
+        let outer = outer.collect();
+        self.frames.push(Frame { user, outer, outer_roles: None, is_restricted: false });
         self.name_users();
         settings.iter().try_for_each(|(name, value)| self.set(name, value).map(drop))
     }
@@ -545,7 +556,12 @@ impl Settings {
         {
             // Restore the values from before the function's SET clauses. Ignore errors: if a setting cannot be
             // restored, the SET clause could not change it either.
-            frame.outer.iter().for_each(|(name, value)| drop(self.set(name, value)));
+            for (name, value) in &frame.outer {
+                match value {
+                    Some(value) => drop(self.set(name, value)),
+                    None => self.inherit(name),
+                }
+            }
             if let Some(outer) = frame.outer_roles {
                 Arc::make_mut(&mut self.values).identity = outer.identity;
                 for at in [SESSION_AUTHORIZATION, ROLE, IS_SUPERUSER].map(|name| PLACES[name]) {
@@ -593,7 +609,7 @@ impl Settings {
     /// Returns a setting's value as SHOW prints it. Fails with 42704 for an unknown setting.
     pub fn show(&self, name: &str) -> SqlResult<&str> {
         match place(name)? {
-            SettingSlot::BuiltIn(at) => Ok(self.value(at)),
+            SettingSlot::BuiltIn(at) => Ok(&self.values.rows[at]),
             SettingSlot::Custom(own) => {
                 let said = self.values.own.get(&own).map(String::as_str);
                 said.or_else(|| pg::extensions::default_setting(&own)).ok_or_else(|| unrecognized(name))
@@ -603,7 +619,7 @@ impl Settings {
     }
     /// Returns the settings for SHOW ALL. As in PostgreSQL, custom settings are omitted, but not those of extensions.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        let rows = ROWS.iter().enumerate().map(|(at, row)| (row.name, self.value(at)));
+        let rows = ROWS.iter().zip(&self.values.rows).map(|(row, value)| (row.name, value.as_str()));
         let idle = |idle: &'static IgnoredSetting| {
             (idle.name, self.values.own.get(idle.name).map_or(idle.default, String::as_str))
         };
@@ -639,6 +655,9 @@ impl Settings {
         match place(name)? {
             SettingSlot::BuiltIn(at) => {
                 let value = self.checked(&ROWS[at], value)?;
+                if !self.values.assigned[at] {
+                    Arc::make_mut(&mut self.values).assigned[at] = true;
+                }
                 Ok(self.store(at, value))
             }
             SettingSlot::Custom(key)
@@ -684,10 +703,7 @@ impl Settings {
         match place(name)? {
             SettingSlot::BuiltIn(at) if ROWS[at].kind == Kind::Fixed => Err(unchangeable(ROWS[at].name)),
             SettingSlot::Ignored(idle) if idle.is_fixed() => Err(unchangeable(idle.name)),
-            SettingSlot::BuiltIn(at) => {
-                let value = self.start.rows[at].clone();
-                Ok(self.store(at, value))
-            }
+            SettingSlot::BuiltIn(at) => Ok(self.store_from(&Arc::clone(&self.start), at)),
             SettingSlot::Custom(key) => {
                 let value = self.start.own.get(&key).cloned();
                 let value = value.or_else(|| pg::extensions::default_setting(&key).map(str::to_owned));
@@ -726,8 +742,7 @@ impl Settings {
             *value = values.0.own.get(name).map_or(default, String::as_str).to_owned();
         }
         self.tell_extensions();
-        let changed = Vec::from_iter((0..ROWS.len()).filter(|at| self.values.rows[*at] != values.0.rows[*at]));
-        changed.into_iter().filter_map(|at| self.store(at, values.0.rows[at].clone())).collect()
+        self.store_all(&values.0)
     }
     /// Returns the schema names in `search_path`, including those of schemas that do not exist.
     pub(super) fn path(&self) -> &Arc<[String]> {
@@ -763,27 +778,6 @@ impl Settings {
             self.format.extensions = Arc::new(all);
             self.generation += 1;
         }
-    }
-
-    /// Returns the effective value of the setting at this index of [`ROWS`].
-    fn value(&self, at: usize) -> &str {
-        let (row, own) = (&ROWS[at], &self.values.rows[at]);
-        if !own.is_empty() || !log_settings::NAMES.contains(&row.name) {
-            return own;
-        }
-        self.system.as_ref().and_then(|roles| roles.system_settings.get(row.name)).map_or(row.default, String::as_str)
-    }
-
-    /// Applies the current values of ALTER SYSTEM, which are stored in the catalog record `roles`.
-    pub(super) fn reload(&mut self, roles: &Arc<Roles>) {
-        if !self.system.as_ref().is_some_and(|known| Arc::ptr_eq(known, roles)) {
-            self.system = Some(Arc::clone(roles));
-            self.parse_log_settings();
-        }
-    }
-
-    fn parse_log_settings(&mut self) {
-        self.typed.log = LogSettings::parse(|name| self.value(PLACES[name]));
     }
 
     /// Shows the locale of the database in `lc_collate` and `lc_ctype`.
@@ -842,7 +836,12 @@ impl Settings {
             "xmlbinary" | "xmloption" => self.tell_extensions(),
             "bytea_output" => self.format.bytea_escape = value == "escape",
             "extra_float_digits" => self.format.extra_float_digits = value.parse().unwrap_or(1),
-            name if log_settings::NAMES.contains(&name) => self.parse_log_settings(),
+            name if log_settings::NAMES.contains(&name) => {
+                self.typed.log = LogSettings::parse(|name| self.values.rows[PLACES[name]].as_str());
+            }
+            name if connection_settings::NAMES.contains(&name) => {
+                self.connection = ConnectionSettings::parse(|name| self.values.rows[PLACES[name]].as_str());
+            }
             _ => {}
         }
         ROWS[at].reported.then(|| (ROWS[at].name.to_owned(), value.clone()))
@@ -899,6 +898,11 @@ impl Settings {
             Kind::Duration | Kind::PositiveDuration | Kind::DurationOrOff => {
                 shown_duration(duration(value).ok_or_else(invalid)?)
             }
+            Kind::SocketOption => {
+                let unit = DESCRIBED.get(row.name).map_or("", |known| known.unit);
+                let number = in_unit(&canonical_amount(row.name, value.trim())?, unit);
+                if number.trim_start_matches('-') == "0" { row.default.to_owned() } else { number }
+            }
             Kind::BytesOrUnlimited => log_settings::shown_bytes(log_settings::byte_count(value).ok_or_else(invalid)?),
             Kind::Fraction => check_threshold(row.name, value).map(|()| value.trim().to_owned())?,
             Kind::TimeZone => time_zone::kept(value)?,
@@ -912,68 +916,4 @@ impl Settings {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Every PostgreSQL setting needs its `pg_settings.context`. Without one, any user could change the setting.
-    #[test]
-    fn every_setting_of_postgresql_says_who_may_change_it() {
-        let undescribed = Settings::default().all().map(|(name, _)| name).collect::<Vec<_>>();
-        let undescribed =
-            undescribed.into_iter().filter(|name| super::super::setting_descriptions::context_of(name).is_empty());
-        let expected = [COLUMNAR, READ_FROM, TRACE_SAMPLE_RATE];
-        assert_eq!(Vec::from_iter(undescribed), expected);
-        assert!(needs_superuser(REPLICATION_ROLE) && needs_superuser("LOG_STATEMENT") && !needs_superuser("work_mem"));
-    }
-
-    fn started(startup: &[(String, String)]) -> SqlResult<Settings> {
-        let mut settings = Settings::default();
-        for (name, value) in crate::session::start_options::all(startup)? {
-            settings.set(&name, &value)?;
-        }
-        settings.begin(BTreeMap::new());
-        Ok(settings)
-    }
-
-    #[test]
-    fn values_are_checked_and_reported() {
-        let mut settings = started(&[("TimeZone".into(), "europe/vienna".into())]).unwrap();
-        assert_eq!(settings.show("timezone").unwrap(), "Europe/Vienna");
-        assert_eq!(settings.set("application_name", "x").unwrap(), Some(("application_name".into(), "x".into())));
-        assert_eq!(settings.set("client_encoding", "utf-8").unwrap(), None);
-        assert_eq!(settings.set("client_encoding", "ebcdic").unwrap_err().sqlstate, SqlState::INVALID_PARAMETER_VALUE);
-        assert_eq!(settings.set("server_version", "9").unwrap_err().sqlstate, SqlState::CANT_CHANGE_RUNTIME_PARAM);
-        assert_eq!(settings.show("nonsense").unwrap_err().sqlstate, SqlState::UNDEFINED_OBJECT);
-        settings.set("statement_timeout", "2s").unwrap();
-        assert_eq!(settings.typed.statement_timeout, Some(Duration::from_secs(2)));
-        assert_eq!(settings.set("DateStyle", "ISO, DMY").unwrap().unwrap().1, "ISO, DMY");
-        settings.reset_all();
-        assert_eq!(settings.show("TimeZone").unwrap(), "Europe/Vienna");
-    }
-
-    #[test]
-    fn clients_begin_as_they_do_with_postgresql() {
-        let startup =
-            [("client_encoding", "'utf-8'"), ("options", "-csearch_path=\"a\",public -c geqo=off"), ("geqo", "on")];
-        let settings = started(&startup.map(|(name, value)| (name.to_owned(), value.to_owned()))).unwrap();
-        assert_eq!(settings.show("client_encoding").unwrap(), "UTF8");
-        assert_eq!(settings.show("search_path").unwrap(), "\"a\",public");
-        assert_eq!(settings.show("geqo").unwrap(), "on", "what is named by itself counts more than options");
-        let wrong = |options: &str| started(&[("options".into(), options.into())]).unwrap_err().sqlstate;
-        assert_eq!(wrong("-c nonsense=1"), SqlState::UNDEFINED_OBJECT);
-        assert_eq!(wrong("-c search_path=\""), SqlState::INVALID_PARAMETER_VALUE);
-    }
-
-    #[test]
-    fn clients_have_settings_of_their_own() {
-        let mut settings = Settings::default();
-        assert_eq!(settings.show("app.user").unwrap_err().sqlstate, SqlState::UNDEFINED_OBJECT);
-        let before = settings.values();
-        settings.set("App.User", "7").unwrap();
-        assert_eq!(settings.show("app.user").unwrap(), "7");
-        settings.restore(&before);
-        assert_eq!(settings.show("app.user").unwrap(), "", "known from now on, and empty");
-        assert_eq!(settings.set("flaredb.nonsense", "1").unwrap_err().sqlstate, SqlState::UNDEFINED_OBJECT);
-        assert_eq!(settings.set("a b.c", "1").unwrap_err().sqlstate, SqlState::INVALID_NAME);
-    }
-}
+mod tests;

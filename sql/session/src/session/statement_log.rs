@@ -30,7 +30,11 @@ macro_rules! sql_log {
 impl Session {
     /// Applies the values of ALTER SYSTEM to the session, if they have changed since its last statement.
     pub(super) fn reload_system_settings(&mut self) {
-        self.settings.reload(self.catalog.current().roles());
+        if let Some(changes) = self.settings.reload(self.catalog.current().roles()) {
+            self.changes.extend(changes);
+            // The search path may have changed.
+            self.schema_changes += 1;
+        }
     }
 
     /// Logs the login for `log_connections`. `transport` is "TLS" or "plain".

@@ -6,7 +6,6 @@ use catalog::{
     CatalogSnapshot, Object,
     error::{SqlResult, SqlState},
     oids,
-    role::READ_ALL_STATS,
     subscription::origin_name,
     system::{
         self, PG_CATALOG,
@@ -47,7 +46,7 @@ pub struct SubscriptionStatus {
     pub tables_copying: u32,
     /// How far the tables are behind the publisher, by the two servers' clocks. `None` before the first stream.
     pub lag: Option<Duration>,
-    /// The error that keeps the subscription or one of its tables from going on.
+    /// The error that keeps the subscription or one of its tables from going on. It may hold the values of rows.
     pub error: Option<String>,
 }
 
@@ -235,8 +234,7 @@ fn error_counts(rows: &mut SystemTable, own: &Overview<'_>) {
     ]);
 }
 
-/// Fills `flaredb.subscriptions`. An error's texts may hold rows, so only the subscription's owner and the members of
-/// `pg_read_all_stats` see them.
+/// Fills `flaredb.subscriptions`. An error's texts may hold rows, so only the subscription's owner sees them.
 pub(crate) async fn subscriptions(rows: &mut SystemTable, client: &Client, catalog: &CatalogSnapshot) -> SqlResult<()> {
     let txn = client.begin().await?;
     for own in Overview::all(&txn, catalog).await? {
@@ -252,8 +250,7 @@ pub(crate) async fn subscriptions(rows: &mut SystemTable, client: &Client, catal
             ("missing_rows", int8(own.report.missing_rows.cast_signed())),
         ]);
         let Some(failure) = &own.report.failure else { continue };
-        let readers = [READ_ALL_STATS, catalog.subscription_owner(own.object)];
-        let may_read = readers.iter().any(|role| catalog.acts_as(catalog.user(), *role));
+        let may_read = catalog.acts_as(catalog.user(), catalog.subscription_owner(own.object));
         let shown = |value: &str| optional(if may_read { value } else { "<insufficient privilege>" });
         rows.amend(&[
             ("error_code", text(&failure.sqlstate)),

@@ -1,13 +1,43 @@
 //! Formats keys as readable text, for EXPLAIN and for region boundaries. Pure logic, without I/O.
 
 use catalog::{
-    TableDescriptor,
+    CatalogSnapshot, TableDescriptor, acl,
     descriptor::IndexDescriptor,
     types::{Datum, FormatSettings, text},
 };
-use proto::{KeyRange, keyspace::split_prefix};
+use proto::{
+    KeyRange,
+    keyspace::{PREFIX_LEN, SQL_KEYSPACE, split_prefix},
+};
 
 use super::{KeyForm, key};
+
+/// What a role sees in place of a key or a text that it may not read, as in `pg_stat_activity`.
+pub const HIDDEN: &str = "<insufficient privilege>";
+
+/// Returns whether the current user of `catalog` may see the values in a key of `table`. That takes SELECT on their
+/// columns, or on the whole of a partitioned table above, and no row security.
+pub fn is_readable(catalog: &CatalogSnapshot, table: &TableDescriptor, key: &[u8]) -> bool {
+    let has_columns = |columns: &[usize]| {
+        catalog.check_columns(table, columns, acl::SELECT).is_ok() && !catalog.has_row_security(table, catalog.user())
+    };
+    let has_key = match index_of(table, key) {
+        // An index entry's key may end with the row's key.
+        Some(index) => has_columns(&Vec::from_iter(index.columns.iter().map(|own| own.at).chain(table.key.clone()))),
+        None => KeyForm::primary(table).range().contains(key) && has_columns(&table.key),
+    };
+    has_key || catalog.upwards(table.id).any(|whole| catalog.has_whole(whole, acl::SELECT))
+}
+
+/// Returns the part of a key that the current user of `catalog` may see: all of it, or only the ids at its start.
+/// `table` is the key's table, if it is one of the user's database.
+pub fn visible_part<'a>(catalog: &CatalogSnapshot, table: Option<&TableDescriptor>, key: &'a [u8]) -> &'a [u8] {
+    if catalog.is_superuser() || table.is_some_and(|table| is_readable(catalog, table, key)) {
+        return key;
+    }
+    let keyspace = SQL_KEYSPACE.to_be_bytes();
+    &key[..key.len().min(if key.starts_with(&keyspace) { PREFIX_LEN } else { keyspace.len() })]
+}
 
 /// Formats a range of an index's keys.
 pub fn shown_range(table: &TableDescriptor, form: &KeyForm, range: &KeyRange) -> String {

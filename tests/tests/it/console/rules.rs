@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use serde_json::{Value, json};
 use tests::{
-    cluster::{Cluster, READY_LIMIT, rows},
+    cluster::{Cluster, READY_LIMIT, connect, rows},
     wait,
 };
 
@@ -162,4 +162,43 @@ async fn a_plan_executes_nothing_and_borrows_no_privileges() {
     assert!(plan("SELECT a").contains("'app'"), "the function runs as its caller: {}", plan("SELECT a"));
     assert_eq!(rows(&sql, "SELECT count(*), (SELECT nextval('s')) FROM t").await, "2|3");
     assert_eq!(watcher.post("/api/plan", recorded("SELECT a")).status, 403);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_are_shown_only_to_roles_that_may_read_them() {
+    let (cluster, address, sql) = with_roles().await;
+    rows(&sql, "CREATE TABLE t (token text PRIMARY KEY, n int); INSERT INTO t VALUES ('secret', 7)").await;
+    rows(&sql, "ALTER TABLE t SPLIT AT VALUES ('secret')").await;
+    let region = "SELECT region_id FROM flaredb.regions WHERE start_pretty LIKE '%secret%'";
+    let region: i64 =
+        wait::until("the split", READY_LIMIT, || async { Ok(sql.query_one(region, &[]).await?.get(0)) }).await;
+    let holder = connect(&(cluster.nodes()[0].connection() + " password=p")).await.unwrap();
+    let watcher = Client::log_in(&address, "watcher", "w").unwrap();
+    for (change, is_shown) in [
+        ("SELECT", false),
+        ("GRANT SELECT (n) ON t TO watcher", false),
+        ("GRANT SELECT (token) ON t TO watcher", true),
+        ("ALTER TABLE t ENABLE ROW LEVEL SECURITY", false),
+        ("ALTER ROLE watcher BYPASSRLS", true),
+    ] {
+        rows(&holder, "ROLLBACK").await;
+        rows(&sql, change).await;
+        rows(&holder, "BEGIN; SELECT 1 FROM t WHERE n = 7 FOR UPDATE").await;
+        rows(&sql, "SET ROLE watcher").await;
+        for (query, secret) in [
+            ("SELECT \"row\" FROM flaredb.locks", "secret"),
+            ("SELECT start_pretty, end_pretty FROM flaredb.regions", "secret"),
+            ("SELECT start_key, end_key FROM flaredb.regions", "736563726574"),
+        ] {
+            assert_eq!(rows(&sql, query).await.contains(secret), is_shown, "{change}: {query}");
+        }
+        rows(&sql, "RESET ROLE").await;
+        let page = wait::until("the console knows the region", READY_LIMIT, || async {
+            let reply = watcher.get(&format!("/api/region?id={region}"));
+            ensure!(reply.status == 200 && reply.body["start"].as_str().is_some_and(|key| key.starts_with(['(', '<'])));
+            Ok(reply.body.to_string())
+        })
+        .await;
+        assert_eq!(page.contains("secret"), is_shown, "{change}: {page}");
+    }
 }

@@ -6,7 +6,6 @@ use std::{collections::BTreeSet, sync::Arc};
 use catalog::{
     Table, TableDescriptor,
     error::{SqlError, SqlResult},
-    types::FormatSettings,
 };
 use table::{codec::Xmin, expression::Expression, write::Target};
 
@@ -62,10 +61,10 @@ impl DatabaseCopy<'_> {
         partitions: &[Table],
         source: &mut dyn RecordSource,
     ) -> SqlResult<Vec<Table>> {
-        let (settings, ranges) = (FormatSettings::default(), Vec::from_iter(partitions.iter().map(|own| own.rows())));
+        let ranges = Vec::from_iter(partitions.iter().map(|own| own.rows()));
         let (mut copies, mut read, mut written) = (Vec::new(), 0, 0);
         for partition in partitions {
-            let new = Arc::new(self.add_table(partition)?.new);
+            let (new, settings) = (Arc::new(self.add_table(partition)?.new), self.owner_settings(partition));
             let (target, mut writer) = (Target::new(Arc::clone(&new)), None);
             let mut cursor = Cursor::new(source.read(ranges.clone()));
             for old in partitions {

@@ -342,10 +342,17 @@ impl DatabaseCopy<'_> {
         Ok(Rewrite { new, sources, checks: Vec::new() })
     }
 
+    /// Returns the settings with which the functions of the table `old` run: as its owner, like in REINDEX.
+    fn owner_settings(&self, old: &TableDescriptor) -> FormatSettings {
+        let owner = self.original.all.roles().name_of(self.old.protection(&Securable::table(old)).owner);
+        let user = pg::User { current: owner.into(), session: self.backend.user.as_str().into(), ..Default::default() };
+        FormatSettings { user, ..FormatSettings::default() }
+    }
+
     /// Adds the copy of the table `old` to the schema change, and loads its rows. Returns the copy's descriptor.
     async fn copy_table(&mut self, old: &TableDescriptor, cursor: &mut Cursor<'_>) -> SqlResult<Table> {
         let (stored, rewrite) = (self.stored(old)?, self.add_table(old)?);
-        let (new, settings) = (rewrite.new.clone(), FormatSettings::default());
+        let (new, settings) = (rewrite.new.clone(), self.owner_settings(old));
         let mut copier = Copier::new((self.gateway, self.backend), &stored, rewrite, settings.clone(), &settings);
         let mut writer = copier.writer(Xmin::FROZEN);
         while let Some(rows) = cursor.next_in(&old.rows()).await? {

@@ -13,7 +13,7 @@ mod two_phase;
 use std::{fmt, sync::Arc};
 
 use catalog::{
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlResult, SqlState},
     placement,
 };
 use futures::future::BoxFuture;
@@ -26,9 +26,9 @@ use pg::{
 use super::{
     Session,
     command::SchemaStatement,
-    log_settings::{self, LogClass},
+    log_settings::LogClass,
     portal::RunningStatement,
-    settings::{ROLE, SEED, Settings},
+    settings::{ROLE, SEED, SystemAssignment},
 };
 use crate::statement::{
     Command, SplitStatement, namespace_grant, parse::check_size, parse_one, split::skip_blank, split_points,
@@ -140,31 +140,14 @@ impl UtilityStatement for pg::RoleStatement {
             if let Self::SystemSetting { name, value } = self
                 && !placement::PARAMETERS.contains(&name.as_str())
             {
-                let checked = Self::SystemSetting { name: name.clone(), value: system_value(name, value.as_deref())? };
+                let assignment = SystemAssignment::new(name, value.as_deref())?;
+                session.gateway.check_cluster_version(assignment.feature().as_slice()).await?;
+                let checked = Self::SystemSetting { name: assignment.name.to_owned(), value: assignment.value };
                 return session.schema_change(SchemaStatement::Role(&checked), single).await;
             }
             session.schema_change(SchemaStatement::Role(self), single).await
         })
     }
-}
-
-/// Validates a value for ALTER SYSTEM, and returns it formatted as SHOW would print it.
-///
-/// Fails with 0A000 for a setting that ALTER SYSTEM cannot change, and with 22023 for an invalid value.
-fn system_value(name: &str, value: Option<&str>) -> SqlResult<Option<String>> {
-    if !log_settings::NAMES.contains(&name) {
-        let hint =
-            format!("ALTER SYSTEM sets hba, {}, {}.", placement::PARAMETERS.join(", "), log_settings::NAMES.join(", "));
-        return Err(SqlError::unsupported(format!("ALTER SYSTEM for \"{name}\"")).with_hint(hint));
-    }
-    let Some(value) = value else { return Ok(None) };
-    // No session can set this one, so `Settings` would refuse it.
-    if name == crate::replication_slots::KEEP_TIME {
-        return super::setting_values::duration_or_off(name, value).map(Some);
-    }
-    let mut settings = Settings::default();
-    settings.set(name, value)?;
-    Ok(Some(settings.show(name)?.to_owned()))
 }
 
 impl UtilityStatement for AlterDomain {

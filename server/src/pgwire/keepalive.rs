@@ -1,0 +1,134 @@
+//! Ends the sessions of vanished clients, so that their locks become free.
+//!
+//! | the session | what notices |
+//! |---|---|
+//! | waits for its client | the kernel's keepalive probes fail the read |
+//! | has sent data that is not acknowledged | the kernel sends no probes then, so a monitor applies their time limit |
+//! | runs a statement, or waits for a lock | the monitor looks at the socket every `client_connection_check_interval` |
+//!
+//! `TCP_USER_TIMEOUT` is no default for the second case, because it also ends a live client that reads slowly.
+
+use std::{
+    io,
+    os::fd::{AsFd, OwnedFd},
+    sync::Arc,
+    time::Duration,
+};
+
+use kv::Clock;
+use platform::{
+    clock::{SystemClock, Tasks},
+    tcp::TcpInfo,
+};
+use rustix::net::{Shutdown, shutdown, sockopt};
+use session::{CancelToken, ConnectionSettings, Session};
+use tokio::sync::watch;
+
+/// The longest keepalive times that Linux accepts.
+const KEEPALIVE_TIME_MAX: Duration = Duration::from_secs(32_767);
+/// The most keepalive probes that Linux accepts.
+const KEEPALIVE_COUNT_MAX: u32 = 127;
+/// A client counts as silent only after this many unanswered packets. One may simply be on its way.
+const UNANSWERED_MIN: u8 = 2;
+/// The shortest pause of a monitor. Any role can set the check interval, and must not keep a core busy with it.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+/// The number of looks at a socket within the silence limit.
+const LOOKS_PER_LIMIT: u32 = 8;
+
+/// Applies a session's [`ConnectionSettings`] to its socket. Dropping it ends the socket's monitor.
+pub struct Keepalive {
+    socket: Arc<OwnedFd>,
+    applied: ConnectionSettings,
+    monitor: watch::Sender<ConnectionSettings>,
+}
+
+impl Keepalive {
+    /// Starts to monitor `socket`, a duplicate of the descriptor of the session's client.
+    pub fn start(socket: Arc<OwnedFd>, session: &Session, tasks: &Tasks) -> Keepalive {
+        let applied = session.connection_settings();
+        set_options(&socket, applied);
+        let (sender, settings) = watch::channel(applied);
+        tasks.run("sql connection monitor", monitor(Arc::clone(&socket), settings, session.cancel_token()));
+        Keepalive { socket, applied, monitor: sender }
+    }
+
+    /// Applies the session's current settings, if they have changed.
+    pub fn follow(&mut self, session: &Session) {
+        let settings = session.connection_settings();
+        if settings != self.applied {
+            self.applied = settings;
+            set_options(&self.socket, settings);
+            self.monitor.send_replace(settings);
+        }
+    }
+}
+
+fn set_options(socket: &OwnedFd, settings: ConnectionSettings) {
+    let set = || -> io::Result<()> {
+        sockopt::set_tcp_keepintvl(socket, settings.keepalive_interval.min(KEEPALIVE_TIME_MAX))?;
+        sockopt::set_tcp_keepcnt(socket, settings.keepalive_count.min(KEEPALIVE_COUNT_MAX))?;
+        sockopt::set_tcp_keepidle(socket, settings.keepalive_idle.min(KEEPALIVE_TIME_MAX))?;
+        Ok(sockopt::set_tcp_user_timeout(socket, settings.user_timeout_ms)?)
+    };
+    if let Err(error) = set() {
+        tracing::warn!(%error, "the keepalive options of a SQL connection were not set");
+    }
+}
+
+/// Returns whether the client has answered nothing for as long as the keepalive probes would wait. With
+/// `tcp_user_timeout`, the kernel decides that.
+fn is_silent(info: TcpInfo, settings: ConnectionSettings) -> bool {
+    settings.user_timeout_ms == 0 && info.unanswered >= UNANSWERED_MIN && info.since_ack >= settings.silence_limit()
+}
+
+/// Returns whether a running statement is to be given up. A client may close its connection right after its last
+/// message, such as COMMIT, so that message gets one interval.
+fn is_abandoned(info: TcpInfo, settings: ConnectionSettings) -> bool {
+    !info.is_established && settings.check_interval.is_some_and(|interval| info.since_data >= interval)
+}
+
+async fn monitor(socket: Arc<OwnedFd>, mut changes: watch::Receiver<ConnectionSettings>, cancel: CancelToken) {
+    loop {
+        let settings = *changes.borrow_and_update();
+        let pause = (settings.silence_limit() / LOOKS_PER_LIMIT).min(settings.check_interval.unwrap_or(Duration::MAX));
+        let is_over = tokio::select! {
+            changed = changes.changed() => changed.is_err(),
+            () = SystemClock.sleep(pause.clamp(PAUSE_MIN, KEEPALIVE_TIME_MAX)) => false,
+        };
+        let Some(mut info) = TcpInfo::of(socket.as_fd()).ok().filter(|_| !is_over) else { return };
+        let settings = *changes.borrow();
+        if is_silent(info, settings) {
+            // This wakes a session that reads or writes. It fails only if the connection has ended already.
+            let _ = shutdown(&*socket, Shutdown::Both);
+            info.is_established = false;
+        }
+        if is_abandoned(info, settings) {
+            return cancel.lose_client();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_client_that_does_not_answer_or_has_left_is_given_up() {
+        let second = Duration::from_secs(1);
+        let settings = ConnectionSettings {
+            keepalive_idle: 2 * second,
+            keepalive_interval: second,
+            keepalive_count: 2,
+            user_timeout_ms: 0,
+            check_interval: Some(second),
+        };
+        let slow = TcpInfo { is_established: true, unanswered: 1, since_ack: 60 * second, since_data: 60 * second };
+        assert!(!is_silent(slow, settings) && !is_abandoned(slow, settings));
+        assert!(is_silent(TcpInfo { unanswered: 2, ..slow }, settings));
+        assert!(!is_silent(TcpInfo { unanswered: 2, since_ack: 3 * second, ..slow }, settings));
+        let closed = TcpInfo { is_established: false, ..slow };
+        assert!(is_abandoned(closed, settings));
+        assert!(!is_abandoned(TcpInfo { since_data: second / 2, ..closed }, settings));
+        assert!(!is_abandoned(closed, ConnectionSettings { check_interval: None, ..settings }));
+    }
+}

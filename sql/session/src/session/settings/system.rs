@@ -1,0 +1,166 @@
+//! The values of ALTER SYSTEM, which every session inherits unless it has a value of its own. Pure logic, without I/O.
+
+use std::sync::Arc;
+
+use catalog::{
+    Roles,
+    error::{SqlError, SqlResult},
+    placement,
+};
+use proto::version::Feature;
+
+use super::{IGNORED, Kind, ROWS, Row, SettingSlot, Settings, StoredValues, place};
+use crate::{
+    replication_slots::KEEP_TIME,
+    session::{log_settings, session_functions::is_transaction_mode, setting_values::duration_or_off},
+};
+
+impl Row {
+    /// Returns whether ALTER SYSTEM can change the setting. It cannot change those that are read-only or have no effect,
+    /// nor those that belong to one transaction or to one client's byte stream.
+    fn is_system_wide(&self) -> bool {
+        let is_settable = !matches!(self.kind, Kind::Fixed | Kind::Seed | Kind::Encoding) || self.name == KEEP_TIME;
+        is_settable && !IGNORED.contains(&self.name) && !is_transaction_mode(self.name)
+    }
+}
+
+/// A validated assignment of ALTER SYSTEM.
+pub(in crate::session) struct SystemAssignment {
+    /// The setting's name, in PostgreSQL's spelling.
+    pub name: &'static str,
+    /// The value as SHOW prints it; `None` for RESET.
+    pub value: Option<String>,
+}
+
+impl SystemAssignment {
+    /// Fails with 42704 for an unknown setting, with 0A000 for one that ALTER SYSTEM cannot change, and with 22023 for an
+    /// invalid value.
+    pub fn new(name: &str, value: Option<&str>) -> SqlResult<Self> {
+        let row = match place(name)? {
+            SettingSlot::BuiltIn(at) if ROWS[at].is_system_wide() => &ROWS[at],
+            _ => {
+                let others = placement::PARAMETERS.join(", ");
+                let hint =
+                    format!("ALTER SYSTEM sets hba, {others}, and the defaults of settings that have an effect.");
+                return Err(SqlError::unsupported(format!("ALTER SYSTEM for \"{name}\"")).with_hint(hint));
+            }
+        };
+        let checked = |value: &str| match row.name {
+            KEEP_TIME => duration_or_off(row.name, value),
+            _ => Settings::default().checked(row, value),
+        };
+        Ok(SystemAssignment { name: row.name, value: value.map(checked).transpose()? })
+    }
+
+    /// Returns the feature that the cluster version must allow, because older builds would ignore the value.
+    pub fn feature(&self) -> Option<Feature> {
+        let is_new = self.value.is_some() && !log_settings::NAMES.contains(&self.name);
+        is_new.then_some(Feature::SystemDefaults)
+    }
+}
+
+impl Settings {
+    /// Applies the current values of ALTER SYSTEM, which are stored in the catalog record `roles`. Returns `None` if they
+    /// are unchanged, and otherwise the changes to report.
+    pub(in crate::session) fn reload(&mut self, roles: &Arc<Roles>) -> Option<Vec<(String, String)>> {
+        if self.system.as_ref().is_some_and(|known| Arc::ptr_eq(known, roles)) {
+            return None;
+        }
+        let is_same = match self.system.replace(Arc::clone(roles)) {
+            Some(before) => before.system_settings == roles.system_settings,
+            None => roles.system_settings.is_empty(),
+        };
+        (!is_same).then(|| self.store_all(&Arc::clone(&self.values)))
+    }
+
+    /// Gives all built-in settings their values in `saved`, and returns the changes to report.
+    pub(super) fn store_all(&mut self, saved: &StoredValues) -> Vec<(String, String)> {
+        Arc::make_mut(&mut self.values).assigned = saved.assigned;
+        let is_changed = |at: &usize| self.values.rows[*at] != self.value_in(saved, *at);
+        let changed = Vec::from_iter((0..ROWS.len()).filter(is_changed));
+        changed.into_iter().filter_map(|at| self.store_from(saved, at)).collect()
+    }
+
+    /// Gives the setting at this index of [`ROWS`] its value in `saved`, and returns the change to report.
+    pub(super) fn store_from(&mut self, saved: &StoredValues, at: usize) -> Option<(String, String)> {
+        if self.values.assigned[at] != saved.assigned[at] {
+            Arc::make_mut(&mut self.values).assigned[at] = saved.assigned[at];
+        }
+        let value = self.value_in(saved, at).to_owned();
+        self.store(at, value)
+    }
+
+    /// Makes a built-in setting follow ALTER SYSTEM again.
+    pub(super) fn inherit(&mut self, name: &str) {
+        let Ok(SettingSlot::BuiltIn(at)) = place(name) else { return };
+        if self.values.assigned[at] {
+            Arc::make_mut(&mut self.values).assigned[at] = false;
+            let value = self.system_value(&ROWS[at]).unwrap_or(ROWS[at].default).to_owned();
+            self.store(at, value);
+        }
+    }
+
+    fn system_value(&self, row: &Row) -> Option<&str> {
+        self.system.as_ref()?.system_settings.get(row.name).map(String::as_str)
+    }
+
+    /// Returns a setting's value in `saved`. An inherited one is looked up anew, because ALTER SYSTEM may have changed it.
+    fn value_in<'a>(&'a self, saved: &'a StoredValues, at: usize) -> &'a str {
+        let (row, stored) = (&ROWS[at], saved.rows[at].as_str());
+        if saved.assigned[at] {
+            return stored;
+        }
+        match self.system_value(row) {
+            Some(value) => value,
+            None if stored != row.default && row.is_system_wide() => row.default,
+            None => stored,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn alter_system(settings: &mut Settings, assignments: &[(&str, &str)]) -> Option<Vec<(String, String)>> {
+        let mut roles = Roles::default();
+        for (name, value) in assignments {
+            let SystemAssignment { name, value } = SystemAssignment::new(name, Some(value)).unwrap();
+            roles.system_settings.insert(name.to_owned(), value.unwrap());
+        }
+        settings.reload(&Arc::new(roles))
+    }
+
+    #[test]
+    fn a_session_follows_the_system_unless_it_has_its_own_value() {
+        let mut settings = Settings::default();
+        let seconds = |settings: &Settings| settings.typed.lock_timeout.as_ref().map(Duration::as_secs);
+        let before = settings.values();
+        let changes = alter_system(&mut settings, &[("lock_timeout", "2000"), ("timezone", "asia/tokyo")]);
+        assert_eq!(changes, Some(vec![("TimeZone".to_owned(), "Asia/Tokyo".to_owned())]));
+        settings.set("lock_timeout", "2s").unwrap();
+        alter_system(&mut settings, &[("lock_timeout", "3s")]);
+        assert_eq!((seconds(&settings), settings.show("timezone").unwrap()), (Some(2), "UTC"));
+        settings.restore(&before);
+        assert_eq!(seconds(&settings), Some(3), "a rollback does not undo ALTER SYSTEM");
+
+        settings.enter_frame(&[("lock_timeout", "9s".to_owned())], None).unwrap();
+        settings.leave_frames(0);
+        alter_system(&mut settings, &[("lock_timeout", "4s")]);
+        assert_eq!(seconds(&settings), Some(4), "a function's SET clause leaves nothing behind");
+        settings.set("lock_timeout", "0").unwrap();
+        settings.reset("lock_timeout").unwrap();
+        assert_eq!(seconds(&settings), Some(4));
+        alter_system(&mut settings, &[]);
+        assert_eq!(seconds(&settings), None);
+    }
+
+    #[test]
+    fn settings_without_a_cluster_wide_meaning_are_refused() {
+        for name in ["work_mem", "jit", "port", "role", "client_encoding", "transaction_isolation", "app.user"] {
+            assert_eq!(SystemAssignment::new(name, None).err().map(|error| error.sqlstate.0), Some("0A000"), "{name}");
+        }
+    }
+}
