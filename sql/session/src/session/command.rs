@@ -552,7 +552,12 @@ impl Session {
             SchemaStatement::Subscription(statement, _) => statement.tag(),
             _ => "a schema change",
         };
-        self.admit_write(command, false)?;
+        // As in PostgreSQL, ALTER SYSTEM is no write. So it can undo its own `default_transaction_read_only`.
+        let is_alter_system = matches!(
+            statement,
+            SchemaStatement::Role(pg::RoleStatement::SystemSetting { .. } | pg::RoleStatement::ResetSystemSettings)
+        );
+        if is_alter_system { self.check_current(command) } else { self.admit_write(command, false) }?;
         statement.authorize(&self.snapshot())
     }
 
