@@ -51,6 +51,10 @@ pub trait RegionStore: Send + Sync + 'static {
     fn approximate_bytes(&self, range: &KeyRange) -> Result<u64, EngineError>;
     /// Returns how far the engine's compaction lags behind the writes, from 0 (not at all) to 100.
     fn compaction_debt(&self) -> u32;
+    /// Reports that the engine has failed a read of `region`. Returns whether another replica may serve it soon.
+    fn read_failed(&self, _region: RegionId) -> bool {
+        false
+    }
     /// Returns how far a region's log is replicated, or `None` if this store does not lead it.
     fn replication(&self, region: RegionId) -> Option<Replication>;
     /// Builds a file for [`Batch::ingest`].
@@ -68,6 +72,9 @@ pub trait RegionStore: Send + Sync + 'static {
 
 #[async_trait]
 impl RegionStore for StoreHandle {
+    fn read_failed(&self, region: RegionId) -> bool {
+        StoreHandle::read_failed(self, region)
+    }
     fn leased(&self, target: &Target) -> Option<Arc<Region>> {
         StoreHandle::leased(self, target)
     }

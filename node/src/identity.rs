@@ -9,6 +9,7 @@
 //! 'N' 'p'  1u8 ‖ wire::Region            region 1 as PD last reported it
 //! 'N' 'a'  1u8 ‖ wire::GetStoresResponse the stores' addresses as PD last reported them
 //! 'N' 'r'  1u8 ‖ wire::RecoveryNotes     unsafe recoveries that were carried out here
+//! 'N' 'd'  store ids, u64 BE each        the damaged stores that this one replaces, until they are removed
 //! 'N' 'q' …, 'N' 't'                     queued eventual writes, see `eventual::queue`
 //! ```
 //!
@@ -21,7 +22,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use proto::{
     Cf, ClusterId, StoreId,
-    wire::{self, FoundingRecord, RecoveryNote, RecoveryNotes},
+    wire::{self, FoundingRecord, RecoveryNote, RecoveryNotes, StoreIdentity},
 };
 use raftstore::engine::{Engine, EngineError, WriteBatch, WriteOp};
 
@@ -38,6 +39,7 @@ enum Record {
     PdRegion = b'p' as isize,
     Addresses = b'a' as isize,
     Recoveries = b'r' as isize,
+    Predecessors = b'd' as isize,
 }
 
 fn key(record: Record) -> Bytes {
@@ -56,6 +58,8 @@ pub struct Identity {
     pub record: Option<FoundingRecord>,
     /// This node's store id; `None` until the node has become a member of a cluster.
     pub store: Option<StoreId>,
+    /// The ids of the damaged stores that this one replaces, until they are removed from the cluster.
+    pub predecessors: Vec<u64>,
 }
 
 impl Identity {
@@ -69,6 +73,7 @@ impl Identity {
             boot_id: 0,
             record: None,
             store: None,
+            predecessors: Vec::new(),
         });
         identity.boot_id += 1;
         identity.put([(Record::Uuid, identity.uuid.clone()), (Record::Boot, encode_u64(identity.boot_id))])?;
@@ -82,7 +87,49 @@ impl Identity {
         let boot_id = read(&*engine, Record::Boot)?.map_or(Ok(0), |v| decode_u64("boot id", &v))?;
         let record = read_message(&*engine, Record::Founding)?;
         let store = read(&*engine, Record::Store)?.map(|v| decode_u64("store id", &v)).transpose()?;
-        Ok(Some(Identity { uuid, boot_id, record, store: store.map(StoreId), engine }))
+        let predecessors = read(&*engine, Record::Predecessors)?.unwrap_or_default();
+        let predecessors = predecessors.chunks(8).map(|id| decode_u64("predecessor", id)).collect::<Result<_, _>>()?;
+        Ok(Some(Identity { uuid, boot_id, record, store: store.map(StoreId), predecessors, engine }))
+    }
+
+    /// Gives an empty engine the UUID `fresh`, and the cluster and addresses of `copy`. Its node then registers with
+    /// that cluster as a new store, and never founds another.
+    pub fn create_successor(
+        engine: &dyn Engine,
+        fresh: [u8; UUID_LEN],
+        copy: &StoreIdentity,
+    ) -> Result<(), EngineError> {
+        let (Some(record), Some(pd_region)) = (&copy.record, &copy.pd_region) else {
+            return Err(EngineError::Corrupt("the copy of this node's identity names no cluster".into()));
+        };
+        let records = [
+            (Record::Uuid, Bytes::copy_from_slice(&fresh)),
+            (Record::Founding, encode(record)),
+            (Record::PdRegion, encode(pd_region)),
+            (Record::Addresses, encode_addresses(&copy.stores)),
+            (Record::Predecessors, copy.predecessors.iter().flat_map(|id| id.to_be_bytes()).collect()),
+        ];
+        write(engine, records)
+    }
+
+    /// Returns what a successor of this store would need, without the cluster version; `None` until the store runs.
+    pub fn copy(&self) -> Result<Option<StoreIdentity>, EngineError> {
+        let (Some(store), Some(record)) = (self.store, &self.record) else { return Ok(None) };
+        Ok(Some(StoreIdentity {
+            store_id: store.0,
+            record: Some(record.clone()),
+            pd_region: self.pd_region()?.or_else(|| record.regions.first().cloned()),
+            stores: self.addresses()?,
+            predecessors: self.predecessors.clone(),
+            version: None,
+        }))
+    }
+
+    /// Durably records that this store's predecessors are removed from the cluster.
+    pub fn forget_predecessors(&mut self) -> Result<(), EngineError> {
+        self.put([(Record::Predecessors, Bytes::new())])?;
+        self.predecessors.clear();
+        Ok(())
     }
 
     /// Returns the cluster's id, or `None` until this node has bootstrapped or joined a cluster.
@@ -121,9 +168,7 @@ impl Identity {
     }
     /// Stores the addresses of all stores durably.
     pub fn set_addresses(&self, stores: &[wire::Store]) -> Result<(), EngineError> {
-        let status = |s: &wire::Store| wire::StoreStatus { store: Some(s.clone()), ..Default::default() };
-        let list = wire::GetStoresResponse { stores: stores.iter().map(status).collect() };
-        self.put([(Record::Addresses, encode(&list))])
+        self.put([(Record::Addresses, encode_addresses(stores))])
     }
 
     /// Returns the records of the unsafe recoveries (after a loss of quorum) that were applied to this node's data
@@ -139,10 +184,19 @@ impl Identity {
     }
 
     fn put<const N: usize>(&self, writes: [(Record, Bytes); N]) -> Result<(), EngineError> {
-        let ops = writes.into_iter().map(|(record, value)| WriteOp::Put(Cf::Meta, key(record), value)).collect();
-        self.engine.write(WriteBatch { ops })?;
-        self.engine.sync()
+        write(&*self.engine, writes)
     }
+}
+
+fn write<const N: usize>(engine: &dyn Engine, writes: [(Record, Bytes); N]) -> Result<(), EngineError> {
+    let ops = writes.into_iter().map(|(record, value)| WriteOp::Put(Cf::Meta, key(record), value)).collect();
+    engine.write(WriteBatch { ops })?;
+    engine.sync()
+}
+
+fn encode_addresses(stores: &[wire::Store]) -> Bytes {
+    let status = |s: &wire::Store| wire::StoreStatus { store: Some(s.clone()), ..Default::default() };
+    encode(&wire::GetStoresResponse { stores: stores.iter().map(status).collect() })
 }
 
 fn encode(message: &impl Message) -> Bytes {

@@ -42,6 +42,7 @@ pub mod pd;
 pub mod public_kv;
 pub mod recovery;
 pub mod region_size;
+pub mod replacement;
 pub mod rpc;
 pub mod runner;
 pub mod split_keys;

@@ -9,7 +9,7 @@ use kv::Clock;
 use parking_lot::Mutex;
 use proto::{
     ClusterId, StoreId,
-    wire::{AcceptRequest, AcceptResponse, FoundingRecord, ProbeRequest, ProbeResponse, Region, Store},
+    wire::{AcceptRequest, AcceptResponse, FoundingRecord, ProbeRequest, ProbeResponse, Region, Store, StoreIdentity},
 };
 use raftstore::engine::EngineError;
 
@@ -133,6 +133,19 @@ impl Membership {
     /// Persists the stores' addresses for the next start.
     pub fn remember_addresses(&self, stores: &[Store]) -> Result<(), EngineError> {
         self.state.lock().identity.set_addresses(stores)
+    }
+
+    /// Returns a copy of this node's identity; see [`Identity::copy`].
+    pub fn identity(&self) -> Result<Option<StoreIdentity>, EngineError> {
+        self.state.lock().identity.copy()
+    }
+    /// Returns the ids of the damaged stores that this one replaces, until they are removed from the cluster.
+    pub fn predecessors(&self) -> Vec<u64> {
+        self.state.lock().identity.predecessors.clone()
+    }
+    /// Persists that this store's predecessors are removed from the cluster.
+    pub fn forget_predecessors(&self) -> Result<(), EngineError> {
+        self.state.lock().identity.forget_predecessors()
     }
 
     /// Answers another node's request for this node's identity and bootstrap state.

@@ -20,7 +20,9 @@ use proto::{
     },
 };
 use raftstore::{
-    BootError, ReplicaStatus, StoreConfig, StoreCore, StoreHandle, bootstrap, engine::Engine, log::LogEngine,
+    BootError, ReplicaStatus, StoreConfig, StoreCore, StoreHandle, bootstrap,
+    engine::{Engine, EngineError},
+    log::LogEngine,
     snapshot::SnapshotReceiver,
 };
 use tokio::sync::watch;
@@ -43,6 +45,7 @@ use crate::{
         role::{PdBootstrap, PdRole},
     },
     region_size::RegionSizes,
+    replacement,
     verify::{
         Verifier,
         answer::answer,
@@ -133,6 +136,17 @@ pub enum StartError {
     /// The node cannot start until an administrator intervenes. The string is the reason.
     #[error("{0}")]
     Refused(String),
+}
+
+impl StartError {
+    /// Returns whether the store's files are damaged, so that the store must be replaced.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            StartError::Boot(error) => error.is_damage(),
+            StartError::Founding(error) => matches!(error, FoundingError::Engine(EngineError::Corrupt(_))),
+            StartError::Refused(_) => false,
+        }
+    }
 }
 
 /// A node of the cluster: its store, and its PD and KV services. Its methods handle the requests that other nodes send
@@ -256,7 +270,7 @@ impl Node {
     /// Registers this node with PD as a new store, and returns the assigned store id. Retries while PD is unavailable.
     async fn register(&self, pd: &PdClient) -> Result<StoreId, StartError> {
         loop {
-            match pd.register(self.record(0)).await {
+            match pd.register(self.record(0), self.membership.predecessors()).await {
                 Ok(registered) => {
                     self.drivers.version.learn(registered.version).map_err(StartError::Refused)?;
                     let store = StoreId(registered.store_id);
@@ -401,6 +415,10 @@ impl Node {
         self.drivers.spawn.spawn_bulk(Box::pin(running.old_versions.clone().run()));
         self.drivers.spawn.spawn(Box::pin(running.kv_rpc.service.clone().keep_resolving()));
         self.drivers.spawn.spawn(Box::pin(self.clone().look_around()));
+        if self.is_rebuilding() {
+            let (membership, pd, clock) = (self.membership.clone(), running.pd.clone(), self.drivers.clock.clone());
+            self.drivers.spawn.spawn(Box::pin(replacement::remove_predecessors(membership, pd, clock)));
+        }
     }
 
     /// Probes the `--join` addresses to learn the other nodes' current addresses. Stops this node if one of those nodes
@@ -480,6 +498,15 @@ impl Node {
     /// This node's store, once it runs.
     pub fn store(&self) -> Option<StoreId> {
         self.running.get().map(|r| r.sender.store)
+    }
+    /// Returns what a successor of this node's store would need to join the cluster; `None` until the store runs.
+    pub fn identity(&self) -> Result<Option<wire::StoreIdentity>, EngineError> {
+        let version = Some(self.drivers.version.current());
+        Ok(self.membership.identity()?.map(|identity| wire::StoreIdentity { version, ..identity }))
+    }
+    /// Whether this node's store replaces a damaged one, whose replicas are not all rebuilt yet.
+    pub fn is_rebuilding(&self) -> bool {
+        !self.membership.predecessors().is_empty()
     }
     /// The build of this node, and the cluster version that it knows.
     pub fn version(&self) -> &crate::NodeVersion {

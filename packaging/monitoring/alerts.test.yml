@@ -334,3 +334,26 @@ tests:
             exp_annotations:
               summary: Scheduled backups fail or are behind.
               description: Recent changes cannot be restored. The page Replication of the console shows the error.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_store_damaged{job="flaredb",instance="a"}', values: 0x4 1x2 0x50}
+      - {series: 'flaredb_store_replaced_timestamp_seconds{job="flaredb",instance="a"}', values: 0x5 360x1500}
+    alert_rule_test:
+      - {alertname: FlareDBStoreDamaged, eval_time: 0m}
+      - alertname: FlareDBStoreDamaged
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, severity: critical}
+            exp_annotations:
+              summary: a has a damaged file.
+              description: Its store is rebuilt as soon as all other nodes are up. Its log names the file.
+      - {alertname: FlareDBStoreReplaced, eval_time: 0m}
+      - alertname: FlareDBStoreReplaced
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, severity: warning}
+            exp_annotations:
+              summary: a has replaced a damaged store within the last day.
+              description: Check its disk and memory. The folder damaged in its data directory has the reason.
+      - {alertname: FlareDBStoreReplaced, eval_time: 1470m}

@@ -50,6 +50,20 @@ groups:
           summary: "PD on {{ $labels.instance }} has found replicas that differ."
           description: Nothing is repaired automatically. Its log names the region. The alert lasts until PD moves or restarts.
 
+      - alert: FlareDBStoreDamaged
+        expr: flaredb_store_damaged > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a damaged file."
+          description: Its store is rebuilt as soon as all other nodes are up. Its log names the file.
+
+      - alert: FlareDBStoreReplaced
+        expr: flaredb_store_replaced_timestamp_seconds > 0 and time() - flaredb_store_replaced_timestamp_seconds < 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has replaced a damaged store within the last day."
+          description: Check its disk and memory. The folder damaged in its data directory has the reason.
+
       - alert: FlareDBDiskFilling
         expr: flaredb_disk_available_bytes / flaredb_disk_capacity_bytes < 0.15
         for: 10m

@@ -50,6 +50,7 @@ struct Report {
     cpu_percent: u32,
     stopping: bool,
     room: DiskRoom,
+    damaged: bool,
     snapshots: Option<wire::SnapshotCounts>,
 }
 
@@ -57,6 +58,13 @@ struct Report {
 struct StoreView {
     record: wire::Store,
     report: Option<Report>,
+}
+
+impl StoreView {
+    /// Returns whether PD expects heartbeats from the store: it was neither removed nor replaced.
+    fn is_expected(&self) -> bool {
+        !matches!(self.record.state(), StoreState::Removed | StoreState::Down)
+    }
 }
 
 /// The regions that one store leads.
@@ -246,6 +254,7 @@ impl Cluster {
             cpu_percent: status.cpu_percent,
             stopping: status.stopping,
             room: status.room(),
+            damaged: status.damaged,
             snapshots: status.snapshots,
         });
         self.median_offset_ms = self.median_offset();
@@ -399,9 +408,12 @@ impl Cluster {
         match view.record.state() {
             StoreState::Draining => StoreState::Draining,
             StoreState::Removed => StoreState::Removed,
+            // The store was replaced.
+            StoreState::Down => StoreState::Down,
             _ => match self.silent_ms(now, view) {
                 silent if silent > self.down_after_ms => StoreState::Down,
                 silent if silent > DISCONNECTED_AFTER_MS => StoreState::Disconnected,
+                _ if view.report.as_ref().is_some_and(|r| r.damaged) => StoreState::Damaged,
                 _ if view.report.as_ref().is_some_and(|r| r.room != DiskRoom::Enough) => StoreState::Full,
                 // A new PD has had no heartbeat from the store yet, which is no reason to call the store disconnected.
                 _ => StoreState::Up,
@@ -429,6 +441,7 @@ impl Cluster {
                 stopping: report.is_some_and(|r| r.stopping),
                 snapshots: report.and_then(|r| r.snapshots),
                 room: report.map_or(0, |r| r.room as i32),
+                damaged: report.is_some_and(|r| r.damaged),
                 load: led.map(|led| (&led.load).into()),
             }
         };
@@ -497,7 +510,7 @@ impl Cluster {
     /// reported. If only a majority has, PD waits for `SETTLE_MS` after its election. Without a majority (possible
     /// after an unsafe recovery), it waits until the silent stores count as down.
     pub fn has_settled(&self, now: ClockReading) -> bool {
-        let members: Vec<_> = self.stores.values().filter(|s| s.record.state() != StoreState::Removed).collect();
+        let members: Vec<_> = self.stores.values().filter(|s| s.is_expected()).collect();
         let heard = members.iter().filter(|s| s.report.is_some()).count();
         let patience = if heard * 2 > members.len() { SETTLE_MS } else { self.down_after_ms };
         heard == members.len() || now.monotonic_ms.saturating_sub(self.since_ms) >= patience
@@ -506,9 +519,9 @@ impl Cluster {
     /// Counts the regions that have no known leader, or whose leader's store is disconnected, down or removed.
     pub fn without_leader(&self, now: ClockReading) -> usize {
         let led = |v: &RegionView| {
-            v.leader
-                .and_then(|l| self.stores.get(&l.store))
-                .is_some_and(|s| matches!(self.state(now, s), StoreState::Up | StoreState::Full | StoreState::Draining))
+            v.leader.and_then(|l| self.stores.get(&l.store)).is_some_and(|s| {
+                !matches!(self.state(now, s), StoreState::Disconnected | StoreState::Down | StoreState::Removed)
+            })
         };
         self.regions.values().filter(|v| !led(v)).count()
     }
@@ -536,7 +549,7 @@ impl Cluster {
     }
 
     fn median_offset(&self) -> Option<i64> {
-        let voting: Vec<_> = self.stores.values().filter(|s| s.record.state() != StoreState::Removed).collect();
+        let voting: Vec<_> = self.stores.values().filter(|s| s.is_expected()).collect();
         let reports = voting.iter().filter_map(|s| s.report.as_ref());
         // The casts to i64 are safe, and the subtraction saturates only if a store reports a bogus wall clock time.
         let mut offsets: Vec<_> = reports.map(|r| (r.wall_ms as i64).saturating_sub(r.at_ms as i64)).collect();

@@ -57,6 +57,7 @@ pub mod operator;
 pub mod placement;
 pub mod placement_rules;
 pub mod planner;
+pub mod replacement;
 pub mod rules;
 pub mod safe_point;
 pub mod scheduler;

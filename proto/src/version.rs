@@ -46,6 +46,8 @@ pub enum Feature {
     MixedForeignKeys,
     /// Change feeds, replication slots, subscriptions and scheduled backups with their change log.
     LogicalReplication,
+    /// The data directory's record of synced files. A start relies on it only when no older build can have run.
+    SyncLedger,
 }
 
 impl Feature {
@@ -61,6 +63,7 @@ impl Feature {
             | Feature::ExtensionTypes
             | Feature::RowVersions
             | Feature::MixedForeignKeys
+            | Feature::SyncLedger
             | Feature::LogicalReplication => 3,
         }
     }
@@ -77,6 +80,7 @@ impl Feature {
             Feature::RowTypeColumns => "a column of a row type",
             Feature::ExtendedObjects => "this kind of object",
             Feature::ExtensionTypes => "a type of this extension",
+            Feature::SyncLedger => "the sync ledger",
             Feature::RowVersions => "the system column xmin",
             Feature::MixedForeignKeys => "a foreign key between these types",
             Feature::LogicalReplication => "logical replication or a backup schedule",

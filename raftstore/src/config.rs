@@ -186,4 +186,6 @@ pub enum Planted {
     ResolveMerging,
     /// Injected bug: a store whose disk is full or hangs does not transfer its leaderships away.
     LeadOnFullDisk,
+    /// Injected bug: a store starts and votes although its Raft log has lost synced records.
+    CutLogVotes,
 }

@@ -63,6 +63,10 @@ pub enum Event {
     SnapshotTaken(RegionId),
     /// The number of free bytes on the disk.
     DiskFree(u64),
+    /// A file of this store is damaged, so other stores should lead.
+    Damaged,
+    /// The state engine has failed a read of this region, so another replica should lead it.
+    Unreadable(RegionId),
     /// Advances the resolved timestamp of these regions, for follower reads. The caller promises that no later proposal
     /// is visible at this timestamp; see [`crate::region::resolved_ts`].
     Resolve(Timestamp, Vec<(RegionId, Epoch)>),
@@ -135,6 +139,8 @@ pub struct Effects {
     pub slow_score: Option<u32>,
     /// The disk space level of this store, to publish through the `StoreHandle`.
     pub room: wire::DiskRoom,
+    /// A region whose leader has an acknowledgement from this store for entries that its log lacks.
+    pub lost_log: Option<RegionId>,
 }
 
 impl Effects {

@@ -9,6 +9,7 @@
 //!                                         [‖ target u64 ‖ version u64]        of a region that was merged into another
 //!   'M' region u64                        1u8 ‖ wire::MergeRecord (protobuf)  the region's merge state, if it has one
 //!   'S' region u64                        1u8 ‖ wire::SnapshotMarker (protobuf)      a snapshot is being installed
+//!   'W'                                   u64                                the number of the last sync
 //!
 //! RocksDB, column families `data`, `lock`
 //!   the users' keys as they are: a region's records are those inside its range
@@ -44,6 +45,8 @@ const APPLY: u8 = b'A';
 const TOMBSTONE: u8 = b'T';
 const SNAPSHOT: u8 = b'S';
 const MERGES: u8 = b'M';
+/// The key in `meta` under which each sync of the state engine writes its number.
+pub(crate) const SYNC_NUMBER_KEY: &[u8] = b"W";
 
 /// The position at which a new region's log starts, as if earlier entries had been applied and truncated. It is not 0,
 /// so that an empty replica cannot catch up by appends alone and needs a snapshot.

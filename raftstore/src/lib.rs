@@ -21,6 +21,7 @@
 //!   is durable, and loads replicas at startup. Other threads reach it through [`StoreHandle`].
 //! - [`snapshot`]: building, sending and installing a region's state as files, in production and in the simulator.
 //! - [`verify`]: checks that a region's replicas hold the same data at the same log index.
+//! - [`damage`]: what a store may still do when its files are damaged.
 //! - [`driver`]: the production threads. The simulator instead calls the same [`StoreCore::turn`] from its events.
 //!
 //! Regions are split, moved and merged online; see [`region`], and `region::merge` and its sibling modules for the
@@ -39,6 +40,7 @@ pub mod api;
 pub mod apply;
 pub mod clock;
 pub mod config;
+pub mod damage;
 pub mod driver;
 pub mod effect;
 pub mod engine;

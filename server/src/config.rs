@@ -27,6 +27,9 @@ pub const USER_REGIONS: u32 = 3;
 /// pace a thousand regions are checked in under a day.
 pub const VERIFY_EVERY_S: u64 = 60;
 
+/// The default rate of the scrubber, in MiB a second. At this pace a terabyte takes a day and a half.
+const SCRUB_MIB_PER_S: u32 = 8;
+
 /// The maximum `--gc-retention`, in seconds. It is limited because reads must skip every retained version of a hot row.
 pub const GC_RETENTION_MAX_S: u64 = 30 * 24 * 60 * 60;
 
@@ -72,6 +75,9 @@ pub struct StartOptions {
     /// this node is PD; 0 disables the checks [default: 60]
     #[arg(long, value_name = "SECONDS")]
     pub verify_every: Option<u64>,
+    /// MiB a second at which the store's files are read and compared with their checksums; 0 disables that [default: 8]
+    #[arg(long, value_name = "MIB")]
+    pub scrub_rate: Option<u32>,
     /// For testing upgrades: makes the node behave like a build that supports only these cluster versions.
     #[arg(long, value_name = "MIN-MAX", hide = true)]
     pub cluster_versions: Option<String>,
@@ -200,6 +206,8 @@ pub struct NodeSettings {
     pub memory: Budget,
     /// The pause of the background replica consistency check between one region and the next. Zero disables the check.
     pub verify_every: Duration,
+    /// The rate at which the scrubber reads the store's files, in bytes a second. Zero disables the scrubber.
+    pub scrub_rate: u64,
     /// The release, and the cluster versions that the node supports.
     pub build: Build,
 }
@@ -268,6 +276,7 @@ impl StartOptions {
             max_connections: self.max_connections.or(base.max_connections),
             user_regions: self.user_regions.or(base.user_regions),
             verify_every: self.verify_every.or(base.verify_every),
+            scrub_rate: self.scrub_rate.or(base.scrub_rate),
             cluster_versions: self.cluster_versions.or(base.cluster_versions),
             placement: self.placement.over(base.placement),
             sql_tls: self.sql_tls.over(base.sql_tls),
@@ -319,6 +328,7 @@ impl StartOptions {
             security,
             memory: self.memory.unwrap_or_default(),
             verify_every: Duration::from_secs(self.verify_every.unwrap_or(VERIFY_EVERY_S)),
+            scrub_rate: u64::from(self.scrub_rate.unwrap_or(SCRUB_MIB_PER_S)) << 20,
             build: build(self.cluster_versions.as_deref())?,
         })
     }

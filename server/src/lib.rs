@@ -17,7 +17,7 @@
 //! ```
 //!
 //! All I/O is here or in `platform`: sockets ([`pgwire`], [`rpc`], [`http`]), clocks and tasks ([`platform::clock`]),
-//! the data directory ([`platform::data_dir`]), settings ([`config`]), signals and exit codes ([`cli`]). The crates
+//! the data directory ([`storage`]), settings ([`config`]), signals and exit codes ([`cli`]). The crates
 //! below run unchanged in the simulator, which replaces these parts.
 //!
 //! This crate holds no database logic. The SQL crates interpret statements, `kv` routes keys, `raftstore` elects
@@ -43,5 +43,6 @@ pub mod preauth_limit;
 pub mod process;
 pub mod replication_status;
 pub mod rpc;
+pub mod storage;
 pub mod subscriber;
 pub mod telemetry;

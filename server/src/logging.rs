@@ -35,9 +35,6 @@ pub enum LogFormat {
 /// Installs the global logger. It fails if called twice in a process.
 pub fn start(options: &LogOptions) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(&options.log).with_context(|| format!("--log {:?}", options.log))?;
-    // raft-engine warns about the normal end of each log file. Its real failures reach the store as errors anyway.
-    let filter =
-        if options.log.contains("raft_engine") { filter } else { filter.add_directive("raft_engine=error".parse()?) };
     // Always let the SQL statement log through: SQL settings turn it on and off, not the `--log` filter.
     let filter =
         if options.log.contains(SQL_LOG) { filter } else { filter.add_directive(format!("{SQL_LOG}=info").parse()?) };

@@ -9,7 +9,7 @@ use prometheus::{Counter, GaugeVec, IntCounterVec, IntGaugeVec, Opts, Registry, 
 use proto::wire::StoreState;
 use web_console::replication::{ReplicationStatus, SLOT_STATES, SUBSCRIPTION_STATES};
 
-use crate::{memory, process::Server, replication_status};
+use crate::{memory, process::Server, replication_status, storage::Storage};
 
 /// Renders the metrics of a node. PD's node adds those of the cluster's replication and backups, if it can read them.
 pub async fn scrape(server: &Server) -> String {
@@ -32,6 +32,7 @@ fn render(look: Scrape, server: &Server) -> String {
     process(&look, server);
     statements(&look, server);
     storage(&look, server);
+    damage(&look, server);
     if let Some(counts) = server.node.pd_counts() {
         pd(&look, &counts);
     }
@@ -141,6 +142,18 @@ fn storage(look: &Scrape, server: &Server) {
     }
 }
 
+fn damage(look: &Scrape, server: &Server) {
+    let Storage { damage, data_dir, scrubber, .. } = &server.storage;
+    let help = "1 from the discovery of a damaged file until the store's replicas are rebuilt.";
+    look.gauge("store_damaged", help, (damage.is_set() || server.node.is_rebuilding()).into());
+    let last = data_dir.last_quarantine().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    let help = "When this node last replaced a damaged store; 0 if it never has.";
+    look.gauge("store_replaced_timestamp_seconds", help, last.map_or(0, |time| time.as_secs()));
+    let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+    look.counter("scrub_bytes_total", "Bytes that the scrubber has verified.", load(&scrubber.counts.bytes));
+    look.counter("scrub_passes_total", "The scrubber's passes over all files.", load(&scrubber.counts.passes));
+}
+
 fn pd(look: &Scrape, counts: &pd::Counts) {
     look.gauge("pd_regions", "Regions of the cluster.", counts.regions);
     look.gauge("pd_regions_without_leader", "Regions that have no leader.", counts.regions_without_leader);
@@ -152,6 +165,7 @@ fn pd(look: &Scrape, counts: &pd::Counts) {
         ("down", StoreState::Down),
         ("draining", StoreState::Draining),
         ("full", StoreState::Full),
+        ("damaged", StoreState::Damaged),
     ];
     let stores = states.map(|(name, state)| (vec![name], counts.stores.get(&state).copied().unwrap_or(0)));
     look.gauges("pd_stores", "Stores of the cluster by state.", &["state"], &stores);

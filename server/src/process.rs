@@ -30,7 +30,7 @@ use platform::{
     tls::Tls,
 };
 use proto::{StoreId, wire::ClusterStatusResponse};
-use raftstore::{StoreConfig, engine::rocks::RocksEngine, log::files::FileLog};
+use raftstore::StoreConfig;
 use session::{Gateway, GatewayConfig};
 use table::spill::SpillSpace;
 use tokio::{net::TcpListener, sync::watch};
@@ -43,6 +43,7 @@ use crate::{
     pgwire::{ListenerConfig, Phase, SqlListener},
     preauth_limit,
     rpc::{client::GrpcRpc, server, services::Services, streams::RaftStreams},
+    storage::{self, Storage},
 };
 
 /// The node reports itself as not ready if PD has not renewed its catalog lease for this long. The time is long enough
@@ -63,9 +64,6 @@ const LEADER_GRACE: Duration = Duration::from_secs(5);
 const UPGRADE_ATTEMPTS: u32 = 20;
 /// The pause between attempts to load the catalog while PD is unavailable.
 const GATEWAY_AGAIN_AFTER: Duration = Duration::from_millis(500);
-
-/// The exit code after a disk failure, when acknowledged data may be missing: EX_IOERR of sysexits.
-const DISK_FAILED: i32 = 74;
 
 /// A running node, with its ports, tasks and settings.
 pub struct Server {
@@ -88,7 +86,8 @@ pub struct Server {
     /// The columnar query engine, and the `SpillSpace` that gives queries their working memory and temporary files.
     /// Both are stored here until the node's SQL layer starts.
     engines: (columnar::Engine, SpillSpace),
-    _data_dir: Arc<DataDir>,
+    /// The data directory and its engines.
+    pub storage: Storage,
 }
 
 struct Ports {
@@ -134,12 +133,12 @@ impl Server {
         let (tasks, channels) = (Tasks::default(), Arc::new(Channels::new(tls.clone())));
         let streams = Arc::new(RaftStreams::new(channels.clone(), tasks.clone()));
         let console = Arc::new(Console::new(channels.clone()));
-        let engine = Arc::new(RocksEngine::open(&data_dir.state(), settings.memory.rocks())?);
-        let log = Arc::new(FileLog::open(&data_dir.log())?);
+        let storage = Storage::open(data_dir.clone(), &settings)?;
+        let (engine, log) = (storage.engine.clone(), storage.log.clone());
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let disk = disk_probe(settings.data_dir.clone()).context("asking how much room the disk has")?;
         let threads =
-            StoreThreads::new(engine.clone(), log.clone(), clock.clone(), disk.clone(), Arc::new(disk_failed));
+            StoreThreads::new(engine.clone(), log.clone(), clock.clone(), disk.clone(), storage.failure_callback());
         let threads = Arc::new(threads);
         let drivers = Drivers {
             engine,
@@ -168,7 +167,7 @@ impl Server {
             stopping: watch::Sender::new(false),
             settings,
             engines,
-            _data_dir: data_dir,
+            storage,
         });
         server.clone().serve(ports);
         Ok(server)
@@ -197,8 +196,9 @@ impl Server {
     }
 
     /// Joins an existing cluster or bootstraps a new one, and loads the catalog. Returns once the node serves SQL.
-    pub async fn start(&self) -> anyhow::Result<()> {
+    pub async fn start(self: &Arc<Self>) -> anyhow::Result<()> {
         self.node.start().await?;
+        self.tasks.run("data directory", storage::keep_up(Arc::downgrade(self)));
         if let Some(service) = self.node.kv_service() {
             service.serve_vectors(Arc::new(hnsw::Hnsw));
         }
@@ -259,7 +259,10 @@ impl Server {
 
     /// Whether the node serves SQL clients, or why not.
     pub fn readiness(&self) -> Result<(), &'static str> {
-        let gateway = self.sql_listener.gateway.get().ok_or("starting: this node has not found its cluster yet")?;
+        let gateway = self.sql_listener.gateway.get().ok_or_else(|| match self.node.is_rebuilding() {
+            true => "damaged: this node's store is replaced once the other nodes have a quorum",
+            false => "starting: this node has not found its cluster yet",
+        })?;
         if self.sql_listener.phase() != Phase::Serving {
             return Err("draining: this node is about to stop");
         }
@@ -368,10 +371,4 @@ fn disk_probe(path: std::path::PathBuf) -> std::io::Result<DiskProbe> {
         }
         last.0
     }))
-}
-
-fn disk_failed(reason: String) {
-    tracing::error!(reason, "the store can't go on, the process ends");
-    eprintln!("flaredb: the store can't go on: {reason}");
-    std::process::exit(DISK_FAILED);
 }

@@ -62,9 +62,10 @@ impl MvccError {
 
 impl From<MvccError> for wire::KeyError {
     fn from(fault: MvccError) -> Self {
+        let unreadable = matches!(fault, MvccError::Engine(_));
         let corrupt = match fault {
-            MvccError::Corrupt { key, reason } => wire::Corrupt { key, reason: reason.into() },
-            other => wire::Corrupt { key: Bytes::new(), reason: other.to_string() },
+            MvccError::Corrupt { key, reason } => wire::Corrupt { key, reason: reason.into(), unreadable },
+            other => wire::Corrupt { key: Bytes::new(), reason: other.to_string(), unreadable },
         };
         wire::KeyError { kind: Some(wire::key_error::Kind::Corrupt(corrupt)) }
     }

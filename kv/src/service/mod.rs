@@ -61,7 +61,7 @@ use futures::future::{Either, select};
 use proto::{
     Epoch, KeyRange, PD_REGION, Region, RegionId, Timestamp,
     wire::{
-        GatewayRequest, KvRequest, KvResponse, RegionError, RequestHeader, SafePointGrant, kv_request::Body,
+        GatewayRequest, KvRequest, KvResponse, RegionError, RequestHeader, SafePointGrant, key_error, kv_request::Body,
         kv_response,
     },
 };
@@ -345,6 +345,10 @@ impl Inner {
             Body::Feed(request) => Box::pin(call.feed(request)).await,
             Body::Gateway(request) => Box::pin(call.gateway(request)).await,
         }?;
+        if reply.response.body.as_ref().is_some_and(is_unreadable) && self.store.read_failed(call.target.region) {
+            let message = "the replica cannot be read, and another is to lead".into();
+            return Err(RegionError { message, ..RegionError::server_busy("", BUSY_BACKOFF_MS) });
+        }
         reply.response.newest_reads = self.concurrency.newest().told();
         Ok(reply)
     }
@@ -398,6 +402,35 @@ impl Call<'_> {
             None => self.within("asking the quorum", store.snapshot(&self.target)).await?,
         }
     }
+}
+
+/// Returns whether a request was refused because the engine has failed a read. Such a request has written nothing.
+fn is_unreadable(body: &kv_response::Body) -> bool {
+    use kv_response::Body;
+    let error = match body {
+        Body::Get(response) => response.error.as_ref(),
+        Body::Scan(response) => response.error.as_ref(),
+        Body::ScanSpans(response) => response.error.as_ref(),
+        Body::Prewrite(response) => response.errors.first(),
+        Body::Validate(response) => response.error.as_ref(),
+        Body::Commit(response) => response.error.as_ref(),
+        Body::Rollback(response) => response.error.as_ref(),
+        Body::CheckTxn(response) => response.error.as_ref(),
+        Body::CheckSecondaries(response) => response.error.as_ref(),
+        Body::Resolve(response) => response.error.as_ref(),
+        Body::DropGenerations(response) => response.error.as_ref(),
+        Body::Load(response) => response.error.as_ref(),
+        Body::Tickets(response) => response.error.as_ref(),
+        Body::Size(response) => response.error.as_ref(),
+        Body::HeartbeatTxn(response) => response.error.as_ref(),
+        Body::FindLocks(response) => response.error.as_ref(),
+        Body::Sleepers(response) => response.error.as_ref(),
+        Body::Feed(response) => response.error.as_ref(),
+        Body::LockRows(response) => response.error.as_ref(),
+        Body::RowLocks(response) => response.error.as_ref(),
+        Body::UnsafeDeleteRange(_) | Body::Outlive(_) | Body::Gateway(_) | Body::Reorder(_) => None,
+    };
+    matches!(error.and_then(|error| error.kind.as_ref()), Some(key_error::Kind::Corrupt(corrupt)) if corrupt.unreadable)
 }
 
 /// Checks that all keys lie in the region. A matching epoch only shows that the client knows the boundaries, not that

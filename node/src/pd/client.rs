@@ -409,8 +409,9 @@ impl PdClient {
     }
 
     /// Registers a data directory with PD, which assigns its store id.
-    pub async fn register(&self, store: wire::Store) -> Result<RegisterStoreResponse, PdError> {
-        match self.call(Body::RegisterStore(RegisterStoreRequest { store: Some(store) }), self.deadline()).await? {
+    pub async fn register(&self, store: wire::Store, predecessors: Vec<u64>) -> Result<RegisterStoreResponse, PdError> {
+        let request = RegisterStoreRequest { store: Some(store), predecessors };
+        match self.call(Body::RegisterStore(request), self.deadline()).await? {
             Out::RegisterStore(registered) => Ok(registered),
             _ => Err(odd_answer()),
         }

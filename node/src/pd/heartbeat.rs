@@ -278,6 +278,9 @@ impl Heartbeat {
                 if let Some(grant) = &answer.safe_point {
                     self.old_versions.granted(asked, grant);
                 }
+                if answer.may_replace {
+                    self.store.damage().allow_replacement();
+                }
                 if answer.removed {
                     self.must_end(self.removal_reason());
                 } else if let Err(reason) = self.drivers.version.learn(answer.version) {
@@ -344,6 +347,7 @@ impl Heartbeat {
             slow_score: self.store.slow_score(),
             room: self.store.disk_room() as i32,
             cpu_percent,
+            damaged: self.store.damage().is_set(),
             ..StoreStatus::default()
         };
         HeartbeatRequest {

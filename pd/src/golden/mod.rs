@@ -171,6 +171,7 @@ impl ClusterScript {
                 StoreState::Down => "Down",
                 StoreState::Draining => "Draining",
                 StoreState::Removed => "Removed",
+                StoreState::Damaged => "Damaged",
                 StoreState::Full => "Full",
             });
             let _ = writeln!(out, "s{} {state} silent {} leads {}", store.id, status.silent_ms, status.leaders);

@@ -33,6 +33,7 @@ fn must_leave(site: &StoreStats) -> Option<&'static str> {
         StoreState::Draining => Some("drains"),
         StoreState::Removed => Some("was removed"),
         StoreState::Full => Some("has a full disk"),
+        StoreState::Damaged => Some("has a damaged file"),
         _ if site.stopping => Some("is about to stop"),
         _ if site.slow => Some("has a slow disk"),
         _ => None,

@@ -6,7 +6,7 @@ use proto::{
 };
 
 use super::{Service, State, stores::record_write};
-use crate::{ClockReading, Cluster, MetaError, cluster::ReportOutcome, operator::OperatorId};
+use crate::{ClockReading, Cluster, MetaError, cluster::ReportOutcome, operator::OperatorId, replacement};
 
 impl Service {
     /// Processes a store's heartbeat and responds with the steps to execute. Fails if this node is no longer PD.
@@ -41,6 +41,7 @@ impl Service {
             gone,
             store_count: state.cluster.store_count() as u64,
             removed,
+            may_replace: replacement::may_replace(&state.cluster, now, store),
             safe_point,
             version: Some(state.version),
         })
@@ -119,6 +120,8 @@ impl Service {
     async fn follow_record(&self, request: &HeartbeatRequest) -> Result<(), MetaError> {
         let Some(said) = said_by(request) else { return Ok(()) };
         let moved = |known: &Store| {
+            // A replaced store returns only if an administrator starts it again, not by a delayed heartbeat.
+            let is_replaced = known.state() == proto::wire::StoreState::Down;
             let new = Store {
                 address: said.address.clone(),
                 sql_address: said.sql_address.clone(),
@@ -127,9 +130,10 @@ impl Service {
                 boot_id: said.boot_id,
                 build: said.build.clone(),
                 synced_version: said.synced_version,
+                state: if is_replaced { proto::wire::StoreState::Up as i32 } else { known.state },
                 ..known.clone()
             };
-            (said.boot_id >= known.boot_id && new != *known).then_some(new)
+            (said.boot_id >= known.boot_id.saturating_add(u64::from(is_replaced)) && new != *known).then_some(new)
         };
         let look = || self.state.lock().cluster.store(StoreId(said.id)).and_then(moved);
         if look().is_none() {

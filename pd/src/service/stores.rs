@@ -38,7 +38,7 @@ pub(super) async fn load_or_found(
 }
 
 pub(super) fn record_write(store: &wire::Store) -> MetaWrite {
-    // Only states set by an administrator (draining, removed) are persisted; the others derive from heartbeats.
+    // Only states set by an administrator (draining, removed) or by a replacement (down) are persisted.
     (keys::store(StoreId(store.id)), Some(store.encode_to_vec().into()))
 }
 
@@ -59,7 +59,7 @@ impl Service {
         let known = self.state.lock().cluster.store_with_uuid(&asked.uuid).map(|s| s.id);
         let id = match known {
             Some(id) => id,
-            None => self.add_store(now, asked).await?,
+            None => self.add_store(now, asked, &request.predecessors).await?,
         };
         let state = self.state.lock();
         let pd_region = state.cluster.region(PD_REGION).map(|v| (&v.region).into());
@@ -71,8 +71,8 @@ impl Service {
         })
     }
 
-    async fn add_store(&self, now: ClockReading, asked: wire::Store) -> Result<u64, Failure> {
-        let evicted = self.evicted_by(now, &asked.address)?;
+    async fn add_store(&self, now: ClockReading, asked: wire::Store, predecessors: &[u64]) -> Result<u64, Failure> {
+        let evicted = self.evicted_by(now, &asked.address, predecessors)?;
         let taken = self.state.lock().ids.take(Sequence::Cluster, 1);
         let (id, next) = taken.ok_or(Failure::Refused("the ids are used up".into()))?;
         let record = wire::Store { id, state: wire::StoreState::Up as i32, ..asked };
@@ -88,13 +88,21 @@ impl Service {
 
     /// Frees `address` for a new store, for example after a data directory was wiped. Returns the records of the old
     /// stores at that address, with the address cleared. Fails if such a store is still sending heartbeats.
-    fn evicted_by(&self, now: ClockReading, address: &str) -> Result<Vec<wire::Store>, Failure> {
+    ///
+    /// The new store's `predecessors` are known to have stopped. They are returned too, marked as down.
+    fn evicted_by(&self, now: ClockReading, address: &str, predecessors: &[u64]) -> Result<Vec<wire::Store>, Failure> {
         let state = self.state.lock();
         if state.cluster.store_count() >= MAX_STORES {
             return Err(Failure::Refused(format!("the cluster has {MAX_STORES} stores already")));
         }
         let mut evicted = Vec::new();
-        for (store, silent_ms) in state.cluster.stores_at(now, address) {
+        let replaced = predecessors.iter().filter_map(|id| state.cluster.store(StoreId(*id)));
+        for store in replaced.filter(|store| store.state() != wire::StoreState::Removed) {
+            tracing::warn!(store = store.id, address, "a damaged store is replaced");
+            evicted.push(wire::Store { address: String::new(), state: wire::StoreState::Down as i32, ..store.clone() });
+        }
+        let others = state.cluster.stores_at(now, address).filter(|(store, _)| !predecessors.contains(&store.id));
+        for (store, silent_ms) in others {
             if silent_ms <= DISCONNECTED_AFTER_MS {
                 return Err(Failure::Busy(format!(
                     "the address {address}: store {} was heard of there {silent_ms} ms ago, a new store may have it \

@@ -155,7 +155,7 @@ async fn a_store_registers_once_and_takes_over_the_address_of_a_wiped_one() {
     let region = Arc::new(Region1::default());
     let pd = lead(&region, 5, now(0)).await;
     let wiped = Store { id: 0, uuid: vec![9; 16].into(), ..founder(2) };
-    let register = || Body::RegisterStore(RegisterStoreRequest { store: Some(wiped.clone()) });
+    let register = || Body::RegisterStore(RegisterStoreRequest { store: Some(wiped.clone()), predecessors: vec![] });
     let id = |r: PdResponse| match r.body {
         Some(pd_response::Body::RegisterStore(r)) => r.store_id,
         other => panic!("{other:?}"),
@@ -452,6 +452,11 @@ async fn a_version_is_active_only_after_every_store_has_synced_it() {
     let lease = Body::CatalogLease(CatalogLeaseRequest { gateway_id: 7, store_id: 3, ..Default::default() });
     assert!(ask(&second, now(0), lease).await.refusal.contains("too old"));
     let old = Store { id: 0, ..founder(4) };
-    let refused = ask(&second, now(0), Body::RegisterStore(wire::RegisterStoreRequest { store: Some(old) })).await;
+    let refused = ask(
+        &second,
+        now(0),
+        Body::RegisterStore(wire::RegisterStoreRequest { store: Some(old), predecessors: vec![] }),
+    )
+    .await;
     assert!(refused.refusal.contains("too old"), "{refused:?}");
 }

@@ -1,4 +1,4 @@
-//! The thread for slow background work: syncing the state engine, purging the log, polling free space and compaction.
+//! The thread for slow background work: syncing the state engine, purging the log, polling the disk's state.
 
 use std::{
     panic::AssertUnwindSafe,
@@ -47,8 +47,14 @@ impl MaintenanceThread {
         let (engine, log, failed) = (drivers.engine.clone(), drivers.log.clone(), drivers.failed.clone());
         let free_bytes = drivers.free_bytes.clone();
         let run = move || -> Result<(), String> {
+            let mut is_damaged = false;
             loop {
                 handle.disk_free(free_bytes());
+                if !is_damaged && engine.damage().is_set() {
+                    is_damaged = true;
+                    handle.mark_damaged();
+                    engine.pause_compactions().map_err(|e| format!("pausing the compactions failed: {e}"))?;
+                }
                 let debt =
                     engine.compaction_debt().map_err(|e| format!("reading the state's properties failed: {e}"))?;
                 handle.counters().compaction_debt.set(debt.into());

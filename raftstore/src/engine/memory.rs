@@ -19,6 +19,7 @@ use super::{
     part_name,
     parts::{self, PartWriter},
 };
+use crate::damage::{DamageSlot, Severity};
 
 /// How many column families there are: data, lock, meta.
 const CF_COUNT: usize = 3;
@@ -40,6 +41,8 @@ struct State {
     garbage: VecDeque<(u64, Cf, Bytes)>,
     /// The writes that a simulated crash can lose. `None` if this engine does not simulate crashes.
     durability: Option<Durability>,
+    /// The keys of the `data` column family whose reads fail, like those of a block with a bad checksum.
+    bad_block: Option<KeyRange>,
 }
 
 /// Which writes survive a crash.
@@ -79,6 +82,7 @@ struct Shared {
     state: RwLock<State>,
     /// The number of open snapshots at each sequence number.
     live: Mutex<BTreeMap<u64, usize>>,
+    damage: DamageSlot,
 }
 
 /// An in-memory state engine, for tests and the simulator.
@@ -102,6 +106,16 @@ impl MemoryEngine {
         engine
     }
 
+    /// Makes all reads of the `data` column family's keys in `range` fail, also after a crash.
+    pub fn damage_block(&self, range: KeyRange) {
+        self.shared.state.write().bad_block = Some(range);
+    }
+
+    /// Returns whether [`MemoryEngine::damage_block`] was called, even if no read has noticed.
+    pub fn has_bad_block(&self) -> bool {
+        self.shared.state.read().bad_block.is_some()
+    }
+
     /// Returns the number of unsynced write batches, which a simulated crash may lose.
     pub fn unsynced(&self) -> usize {
         let written = |d: &Durability| d.unsynced.iter().filter(|u| matches!(u, UnsyncedChange::Written(_))).count();
@@ -123,8 +137,9 @@ impl MemoryEngine {
             sequence: 1,
             garbage: VecDeque::new(),
             durability: Some(Durability { synced, unsynced: VecDeque::new() }),
+            bad_block: state.bad_block.clone(),
         };
-        let shared = Shared { state: RwLock::new(state), live: Mutex::default() };
+        let shared = Shared { state: RwLock::new(state), ..Shared::default() };
         MemoryEngine { shared: Arc::new(shared), files: Arc::new(self.files.after_crash()), observer: Arc::default() }
     }
 }
@@ -224,6 +239,10 @@ impl Engine for MemoryEngine {
 
     fn observer(&self) -> &ObserverSlot {
         &self.observer
+    }
+
+    fn damage(&self) -> &DamageSlot {
+        &self.shared.damage
     }
 
     fn sync(&self) -> Result<(), EngineError> {
@@ -344,6 +363,16 @@ impl Drop for MemorySnapshot {
 }
 
 impl MemorySnapshot {
+    /// Fails, and reports the damage, if `key` is in the simulated bad block.
+    fn check_block(&self, state: &State, cf: Cf, key: &[u8]) -> Result<(), EngineError> {
+        if cf != Cf::Data || !state.bad_block.as_ref().is_some_and(|block| block.contains(key)) {
+            return Ok(());
+        }
+        let reason = "a block has a bad checksum";
+        self.shared.damage.report(Severity::BadChecksum, reason);
+        Err(EngineError::Corrupt(reason.into()))
+    }
+
     fn visible(&self, versions: &Versions) -> Option<Bytes> {
         versions.iter().rev().find(|(sequence, _)| *sequence <= self.sequence)?.1.clone()
     }
@@ -352,6 +381,7 @@ impl MemorySnapshot {
 impl Snapshot for MemorySnapshot {
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let state = self.shared.state.read();
+        self.check_block(&state, cf, key)?;
         Ok(state.maps[cf as usize].get(key).and_then(|versions| self.visible(versions)))
     }
 
@@ -379,7 +409,7 @@ impl MemoryCursor<'_> {
         self.upper.clone().map_or(Bound::Unbounded, Bound::Excluded)
     }
 
-    fn forward(&mut self, from: Bound<Bytes>) -> bool {
+    fn forward(&mut self, from: Bound<Bytes>) -> Result<bool, EngineError> {
         let empty = match (&from, &self.upper) {
             (Bound::Included(start) | Bound::Excluded(start), Some(upper)) => start >= upper,
             _ => false,
@@ -392,10 +422,10 @@ impl MemoryCursor<'_> {
                 .range((from, self.upper()))
                 .find_map(|(key, versions)| Some((key.clone(), self.snapshot.visible(versions)?)))
         };
-        self.at.is_some()
+        self.at.as_ref().map_or(Ok(false), |(key, _)| self.snapshot.check_block(&state, self.cf, key).map(|()| true))
     }
 
-    fn backward(&mut self, to: Bound<Bytes>) -> bool {
+    fn backward(&mut self, to: Bound<Bytes>) -> Result<bool, EngineError> {
         let empty = match &to {
             Bound::Included(end) => *end < self.lower,
             Bound::Excluded(end) => *end <= self.lower,
@@ -410,14 +440,14 @@ impl MemoryCursor<'_> {
                 .rev()
                 .find_map(|(key, versions)| Some((key.clone(), self.snapshot.visible(versions)?)))
         };
-        self.at.is_some()
+        self.at.as_ref().map_or(Ok(false), |(key, _)| self.snapshot.check_block(&state, self.cf, key).map(|()| true))
     }
 }
 
 impl Cursor for MemoryCursor<'_> {
     fn seek(&mut self, key: &[u8]) -> Result<bool, EngineError> {
         let from = Bytes::copy_from_slice(key).max(self.lower.clone());
-        Ok(self.forward(Bound::Included(from)))
+        self.forward(Bound::Included(from))
     }
 
     fn seek_for_prev(&mut self, key: &[u8]) -> Result<bool, EngineError> {
@@ -425,27 +455,27 @@ impl Cursor for MemoryCursor<'_> {
             Some(upper) if upper.as_ref() <= key => Bound::Excluded(upper.clone()),
             _ => Bound::Included(Bytes::copy_from_slice(key)),
         };
-        Ok(self.backward(to))
+        self.backward(to)
     }
 
     fn seek_to_first(&mut self) -> Result<bool, EngineError> {
-        Ok(self.forward(Bound::Included(self.lower.clone())))
+        self.forward(Bound::Included(self.lower.clone()))
     }
 
     fn seek_to_last(&mut self) -> Result<bool, EngineError> {
-        Ok(self.backward(self.upper()))
+        self.backward(self.upper())
     }
 
     fn next(&mut self) -> Result<bool, EngineError> {
         match self.at.take() {
-            Some((key, _)) => Ok(self.forward(Bound::Excluded(key))),
+            Some((key, _)) => self.forward(Bound::Excluded(key)),
             None => Ok(false),
         }
     }
 
     fn prev(&mut self) -> Result<bool, EngineError> {
         match self.at.take() {
-            Some((key, _)) => Ok(self.backward(Bound::Excluded(key))),
+            Some((key, _)) => self.backward(Bound::Excluded(key)),
             None => Ok(false),
         }
     }

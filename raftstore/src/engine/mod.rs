@@ -6,6 +6,7 @@
 #[cfg(test)]
 mod contract;
 pub mod files;
+pub mod ledger;
 pub mod memory;
 mod observer;
 mod parts;
@@ -21,7 +22,19 @@ pub use observer::{Observer, ObserverSlot};
 pub use parts::{PART_FAMILIES, Part, check_parts, part_name};
 pub use proto::Cf;
 
-/// A disk failure or corrupt data. The store stops on such an error.
+use crate::damage::DamageSlot;
+use ledger::SyncLedger;
+
+/// What the two engines of a store share to find and report damaged files.
+#[derive(Clone, Debug, Default)]
+pub struct Integrity {
+    /// Tells a torn write from lost synced data. Without it, the engines drop whatever follows a bad record.
+    pub ledger: Option<Arc<SyncLedger>>,
+    /// Receives the damage that the engines find while they run.
+    pub damage: Arc<DamageSlot>,
+}
+
+/// A disk failure or corrupt data. The store stops if a write fails.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
     /// A read or write of the disk failed. The string is the cause.
@@ -30,7 +43,7 @@ pub enum EngineError {
     /// The engine's directory cannot be created or written, or another process has it open.
     #[error("{0}")]
     Directory(String),
-    /// A stored record cannot be decoded. The string says which and why.
+    /// A file is damaged, or a stored record cannot be decoded. The string says which and why.
     #[error("corrupt record: {0}")]
     Corrupt(String),
 }
@@ -82,6 +95,12 @@ pub trait Engine: Send + Sync + 'static {
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError>;
     /// Returns the slot of the observer that [`Engine::write`] notifies.
     fn observer(&self) -> &ObserverSlot;
+    /// Returns the slot in which the engine reports failed checksums.
+    fn damage(&self) -> &DamageSlot;
+    /// Starts no more compactions, because one that reads a damaged block makes all later writes fail.
+    fn pause_compactions(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
     /// Makes everything written so far durable.
     fn sync(&self) -> Result<(), EngineError>;
     /// Returns the approximate size of the keys `start..end` on disk, in bytes, summed over the column families.

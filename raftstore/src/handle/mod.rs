@@ -4,6 +4,7 @@
 //! replica's last published state. The store loop connects them: it takes the queued events, and publishes the results
 //! ([`StoreHandle::answer`]) before it sends the resulting messages.
 
+mod damage;
 mod inbox;
 mod receive;
 mod shared;
@@ -21,6 +22,7 @@ use crate::{
     api::{AdminError, NewRegion, PeerChange, PeerProgress, ProposeError, RegionSnapshot, Target},
     clock::MonotonicClock,
     config::{Planted, StoreConfig},
+    damage::Severity,
     effect::{AdminChange, AdminRequest, Effects, Event, ProposeRequest, ReplicaObservation, RequestOutcome},
     engine::{Engine, EngineError, Observer, Snapshot, SortedRecords},
     metrics::{Metrics, ReplicaSample, SnapshotCounts},
@@ -525,6 +527,10 @@ impl StoreHandle {
             self.shared.metrics.slow_score.set(score.into());
         }
         self.shared.metrics.disk_room.set(effects.room as i64);
+        if let Some(region) = effects.lost_log {
+            let reason = format!("the log of {region} lacks entries that it has acknowledged: the files are outdated");
+            self.damage().report(Severity::LostWrites, &reason);
+        }
     }
 
     /// Returns the error for a request to a region that has no replica here. If the region was merged into a local one,

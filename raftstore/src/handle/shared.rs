@@ -17,7 +17,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use super::inbox::{Inbox, InboxRejection};
 use crate::{
     api::PeerProgress,
-    clock::MonotonicClock,
+    clock::{Instant, MonotonicClock},
     config::StoreConfig,
     effect::{Event, ReplicaObservation, RequestId, RequestOutcome},
     engine::Engine,
@@ -346,6 +346,8 @@ pub(crate) struct Shared {
     pub(crate) metrics: Metrics,
     /// A cache of the Merkle trees that this store has computed for recent replica consistency checks.
     pub(crate) kept: RecentHashes,
+    /// The term and the time of the first recent read of each region that the engine has failed.
+    pub(crate) failed_reads: Mutex<BTreeMap<RegionId, (Term, Instant)>>,
 }
 
 impl Shared {
@@ -359,6 +361,7 @@ impl Shared {
             inbox: Inbox::new(config.limits),
             metrics: Metrics::new(config.store),
             kept: RecentHashes::default(),
+            failed_reads: Mutex::default(),
             config,
             engine,
             clock,

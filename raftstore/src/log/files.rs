@@ -1,14 +1,21 @@
 //! The on-disk Raft log, built on raft-engine. All regions share one sequence of files, and a batch costs one
 //! fdatasync.
 
-use std::{panic::AssertUnwindSafe, path::Path};
+use std::{io::ErrorKind, panic::AssertUnwindSafe, path::Path, sync::Arc};
 
 use proto::{LogIndex, RegionId, Term};
 use raft::eraftpb::{Entry, HardState};
-use raft_engine::{Command, Config, Engine, MessageExt, ReadableSize};
+use raft_engine::{Command, Config, Engine, MessageExt, ReadableSize, RecoveryMode};
 
-use super::{LogBatch, LogEngine, LogError, LogState, Position, RegionLog};
-use crate::keys;
+use super::{
+    LogBatch, LogEngine, LogError, LogState, Position, RegionLog,
+    file_system::{self, LogFileSystem},
+};
+use crate::{
+    damage::{DamageSlot, Severity},
+    engine::Integrity,
+    keys,
+};
 
 /// The size at which a log file is closed and a new one is started, in bytes. It is small, so that disk space is
 /// reclaimed soon after truncation.
@@ -41,35 +48,65 @@ impl MessageExt for Entries {
 
 /// The Raft log on disk, in raft-engine.
 pub struct FileLog {
-    engine: Engine,
+    engine: Engine<LogFileSystem>,
+    damage: Arc<DamageSlot>,
 }
 
 impl FileLog {
-    /// Opens or creates the log in `directory`. Fails if another process has it open, or if the directory cannot be
-    /// written. A last record that a crash has torn is discarded, which is safe because it was never synced.
+    /// Like [`FileLog::open_checked`], but cuts the log at its first bad record. It is for offline tools.
     pub fn open(directory: &Path) -> Result<Self, LogError> {
+        Self::open_checked(directory, Integrity::default())
+    }
+
+    /// Opens or creates the log in `directory`. Records that a crash has torn are discarded, which is safe because they
+    /// were never synced.
+    ///
+    /// Fails with `Corrupt`, and changes no file, if synced records are lost. Fails with `Directory` if another process
+    /// has the log open, or if the directory cannot be written.
+    pub fn open_checked(directory: &Path, integrity: Integrity) -> Result<Self, LogError> {
+        let Integrity { ledger, damage } = integrity;
         crate::engine::writable_directory(directory).map_err(|e| LogError::Directory(e.to_string()))?;
         let place = directory.display();
+        let file_error = |error: std::io::Error| LogError::Io(format!("{place}: {error}"));
+        if let Some(ledger) = &ledger
+            && let Some(defect) = file_system::missing_part(ledger, directory).map_err(file_error)?
+        {
+            return Err(LogError::Corrupt(defect));
+        }
         let config = Config {
             dir: directory.to_str().ok_or_else(|| LogError::Directory(format!("{place} is not UTF-8")))?.to_string(),
             target_file_size: ReadableSize(FILE_BYTES),
             purge_threshold: ReadableSize(PURGE_AT_BYTES),
             batch_compression_threshold: ReadableSize(COMPRESS_FROM_BYTES),
+            // This mode cuts the last file at its first bad record. `LogFileSystem` refuses that within the synced part.
+            recovery_mode: RecoveryMode::TolerateTailCorruption,
             ..Config::default()
         };
-        let engine = Engine::open(config).map_err(|e| {
-            let text = e.to_string();
-            if text.to_lowercase().contains("lock") {
-                LogError::Directory(format!(
+        let files = Arc::new(LogFileSystem(ledger.clone()));
+        // raft-engine asserts that the records which it replays fit together.
+        let engine = std::panic::catch_unwind(AssertUnwindSafe(|| Engine::open_with_file_system(config, files)))
+            .map_err(|panic| LogError::Corrupt(format!("{place}: {}", crate::driver::panic_message(&*panic))))?
+            .map_err(|error| match io(error) {
+                LogError::Corrupt(defect) => LogError::Corrupt(format!("{place}: {defect}")),
+                error if error.to_string().to_lowercase().contains("lock") => LogError::Directory(format!(
                     "{place} is in use by another process; stop it or choose another directory"
-                ))
-            } else if matches!(e, raft_engine::Error::Corruption(_)) {
-                LogError::Corrupt(format!("{place}: {text}"))
-            } else {
-                LogError::Directory(format!("can't open the Raft log in {place}: {text}"))
-            }
-        })?;
-        Ok(FileLog { engine })
+                )),
+                error => LogError::Directory(format!("can't open the Raft log in {place}: {error}")),
+            })?;
+        ledger
+            .iter()
+            .try_for_each(|ledger| file_system::record_recovered_files(ledger, directory))
+            .map_err(file_error)?;
+        Ok(FileLog { engine, damage })
+    }
+
+    /// Converts an error of a read, and reports it if it is damage.
+    fn read_error(&self, error: raft_engine::Error) -> LogError {
+        let error = io(error);
+        if matches!(error, LogError::Corrupt(_)) {
+            self.damage.report(Severity::LostWrites, &error.to_string());
+        }
+        error
     }
 
     fn truncated(&self, region: RegionId) -> Result<Option<Position>, LogError> {
@@ -81,6 +118,10 @@ impl FileLog {
 fn io(error: raft_engine::Error) -> LogError {
     match error {
         raft_engine::Error::Corruption(text) => LogError::Corrupt(text),
+        raft_engine::Error::Io(error) if error.kind() == ErrorKind::InvalidData => LogError::Corrupt(error.to_string()),
+        error @ (raft_engine::Error::Codec(_) | raft_engine::Error::Protobuf(_)) => {
+            LogError::Corrupt(error.to_string())
+        }
         other => LogError::Io(other.to_string()),
     }
 }
@@ -126,7 +167,7 @@ impl LogEngine for FileLog {
         let last = match self.engine.last_index(region.0).filter(|&last| last > truncated.index.0) {
             None => truncated,
             Some(last) => {
-                let entry = self.engine.get_entry::<Entries>(region.0, last).map_err(io)?;
+                let entry = self.engine.get_entry::<Entries>(region.0, last).map_err(|e| self.read_error(e))?;
                 let entry = entry.ok_or_else(|| LogError::Corrupt(format!("{region}: last entry {last} is gone")))?;
                 Position { index: LogIndex(last), term: Term(entry.term) }
             }
@@ -154,7 +195,7 @@ impl LogEngine for FileLog {
             Err(e @ (raft_engine::Error::EntryCompacted | raft_engine::Error::EntryNotFound)) => {
                 Err(missing(e.to_string()))
             }
-            Err(e) => Err(io(e)),
+            Err(e) => Err(self.read_error(e)),
         }
     }
 
@@ -179,14 +220,12 @@ impl LogEngine for FileLog {
 
     fn purge(&self) -> Result<(), LogError> {
         // Ignore the returned list of regions that pin old files: the store truncates logs by its own rules.
-        self.engine.purge_expired_files().map(drop).map_err(io)
+        self.engine.purge_expired_files().map(drop).map_err(|e| self.read_error(e))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::{super::contract, *};
 
     #[test]

@@ -51,6 +51,7 @@ struct State {
     /// The logs that would survive a crash; kept only when crashes are simulated.
     synced: Option<Logs>,
     unsynced: VecDeque<LogBatch>,
+    synced_batches: u64,
 }
 
 /// An in-memory Raft log engine, for tests and the simulator.
@@ -75,6 +76,11 @@ impl MemoryLog {
         self.state.lock().unsynced.len()
     }
 
+    /// How many batches were ever synced. The simulator's sync ledger records it.
+    pub fn synced_batches(&self) -> u64 {
+        self.state.lock().synced_batches
+    }
+
     /// Returns the log as a restart would find it if only the first `kept` unsynced batches reached the disk. A log
     /// that is not [`MemoryLog::crashable`] keeps everything.
     pub fn after_crash(&self, kept: usize) -> Self {
@@ -88,7 +94,8 @@ impl MemoryLog {
             // batches.
             write(&mut logs, batch.clone()).expect("an accepted batch is accepted again");
         }
-        MemoryLog { state: Mutex::new(State { now: logs.clone(), synced: Some(logs), unsynced: VecDeque::new() }) }
+        let (unsynced, synced_batches) = (VecDeque::new(), state.synced_batches);
+        MemoryLog { state: Mutex::new(State { now: logs.clone(), synced: Some(logs), unsynced, synced_batches }) }
     }
 }
 
@@ -156,6 +163,7 @@ impl LogEngine for MemoryLog {
     fn sync(&self) -> Result<(), LogError> {
         let mut state = self.state.lock();
         let unsynced = std::mem::take(&mut state.unsynced);
+        state.synced_batches += unsynced.len() as u64;
         if let Some(synced) = &mut state.synced {
             unsynced.into_iter().try_for_each(|batch| write(synced, batch))?;
         }

@@ -5,6 +5,7 @@
 
 #[cfg(test)]
 mod contract;
+mod file_system;
 pub mod files;
 pub mod memory;
 
@@ -23,7 +24,7 @@ pub enum LogError {
     /// The log's directory cannot be created or written, or another process has it open.
     #[error("{0}")]
     Directory(String),
-    /// A record is missing or does not decode.
+    /// A synced record is missing or does not decode.
     #[error("corrupt Raft log: {0}")]
     Corrupt(String),
 }

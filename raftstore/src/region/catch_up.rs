@@ -48,10 +48,11 @@ impl Replica {
     /// Offers a newly built snapshot to raft-rs, which sends it after the peer's next heartbeat response.
     pub(crate) fn snapshot_made(&mut self, id: SnapshotId, made: Result<SnapshotMeta, String>, out: &mut Outbox) {
         let index = made.as_ref().ok().map(|content| content.position.index);
-        if self.snapshots.made(id, index, &mut out.snapshots)
-            && let Ok(content) = made
-        {
-            self.node.mut_store().offer(Some(content.to_raft()));
+        let may_send = self.snapshots.made(id, index, &mut out.snapshots);
+        match made {
+            Ok(content) if may_send => self.node.mut_store().offer(Some(content.to_raft())),
+            Ok(_) => {}
+            Err(_) => self.node.mut_store().offer(None),
         }
     }
 

@@ -163,6 +163,11 @@ fn check(message: &Message) -> Result<(), DroppedMessage> {
     Ok(())
 }
 
+/// The reason to drop a heartbeat whose commit index is beyond the local log. A leader sends only a commit index that
+/// the receiver has acknowledged.
+pub(crate) const LOST_LOG: DroppedMessage =
+    DroppedMessage("the leader says that more is committed than this replica ever acknowledged: its log was lost");
+
 /// Checks that a Raft message is consistent with the local log, which is truncated at `truncated` and ends at index
 /// `last`. If it is not, the sender or this store has lost entries that it had acknowledged.
 pub(crate) fn check_against_log(message: &Message, truncated: Position, last: u64) -> Result<(), DroppedMessage> {
@@ -170,9 +175,7 @@ pub(crate) fn check_against_log(message: &Message, truncated: Position, last: u6
         MessageType::MsgAppend if message.index >= truncated.index.0 && message.log_term < truncated.term.0 => {
             Err(DroppedMessage("it continues a log that contradicts what is committed"))
         }
-        MessageType::MsgHeartbeat if message.commit > last => Err(DroppedMessage(
-            "the leader says that more is committed than this replica ever acknowledged: its log was lost",
-        )),
+        MessageType::MsgHeartbeat if message.commit > last => Err(LOST_LOG),
         MessageType::MsgAppendResponse if !message.reject && message.index > last => {
             Err(DroppedMessage("it acknowledges entries that were never sent"))
         }

@@ -276,6 +276,9 @@ impl Replica {
     /// Handles an incoming Raft message, dropping it if it is invalid.
     pub(crate) fn receive(&mut self, now: Instant, envelope: &wire::RaftMessage, out: &mut Outbox) {
         if let Err(reason) = self.try_receive(now, envelope, out) {
+            if reason == message::LOST_LOG {
+                out.lost_log = Some(self.region.id);
+            }
             info!(
                 region = self.region.id.0, peer = self.peer.id.0, term = self.term().0,
                 from = envelope.from.map(|p| p.id), reason = %reason, "a Raft message was dropped"

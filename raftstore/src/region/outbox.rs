@@ -51,6 +51,8 @@ pub(crate) struct Outbox {
     pub(crate) removed: Vec<Removal>,
     /// The regions whose replica has started to defer a CommitMerge entry until the merge's source has caught up.
     pub(crate) gated: Vec<RegionId>,
+    /// A region whose log has lost acknowledged entries; see [`crate::Effects::lost_log`].
+    pub(crate) lost_log: Option<RegionId>,
 }
 
 /// An order to stop a local replica and destroy its state.

@@ -5,14 +5,14 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::RegionId;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use super::{InstallError, Outcome, OutgoingSnapshot, SnapshotInstaller, SnapshotMeta, install};
 use crate::{
     StoreHandle, Transport,
     config::Planted,
     effect::{Event, SendTask, SnapshotId, SnapshotTask},
-    engine::{Engine, EngineError},
+    engine::{Engine, EngineError, check_parts},
     log::LogEngine,
 };
 
@@ -79,7 +79,7 @@ impl SnapshotDriver {
             }
             SnapshotTask::Send(task) => {
                 let SendTask { id, to, peer, message } = *task;
-                let made = self.made.lock().get(&id).cloned();
+                let made = self.intact(id);
                 let (handle, bytes) = (self.handle.clone(), made.as_ref().map_or(0, |made| made.content.bytes()));
                 handle.counters().sent.begin();
                 let told = move |outcome: Outcome| {
@@ -106,6 +106,15 @@ impl SnapshotDriver {
         self.handle.complete(Event::SnapshotTaken(taking.region()));
     }
 
+    /// Returns a built snapshot, unless it was removed or its files were damaged since. The region then builds another.
+    fn intact(&self, id: SnapshotId) -> Option<Arc<GeneratedSnapshot>> {
+        let made = self.made.lock().get(&id).cloned()?;
+        let Err(error) = check_parts(self.engine.files(), &made.folder, &made.content.parts) else { return Some(made) };
+        error!(region = id.region.0, %error, "the files of an outgoing snapshot are damaged");
+        self.handle.complete(Event::SnapshotMade(id, Err(error.to_string())));
+        None
+    }
+
     fn make(&self, id: SnapshotId) -> Result<SnapshotMeta, String> {
         let made = self.export(id.region, &format!("made-{}-{}", id.region.0, id.number));
         let made = made.inspect_err(|reason| warn!(region = id.region.0, reason, "a snapshot could not be made"))?;
@@ -124,6 +133,9 @@ impl SnapshotDriver {
         let content = SnapshotMeta { position, region, merges, parts };
         let mut made = GeneratedSnapshot { engine: self.engine.clone(), folder: folder.into(), content };
         let parts = self.engine.export(&*snapshot, &made.content.region.range, folder);
+        if matches!(parts, Err(EngineError::Corrupt(_))) {
+            self.handle.read_failed(made.content.region.id);
+        }
         made.content.parts = parts.map_err(|e| e.to_string())?;
         Ok(made)
     }

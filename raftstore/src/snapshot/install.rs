@@ -245,7 +245,9 @@ pub(crate) fn recover(engine: &Arc<dyn Engine>, log: &Arc<dyn LogEngine>) -> Res
         let task = decode_marker(cursor.value())?;
         let SnapshotMeta { position, region, .. } = &task.content;
         info!(region = region.id.0, index = position.index.0, "a snapshot is taken again after a restart");
-        check_parts(engine.files(), &task.folder, &task.content.parts)?;
+        // The replica's old state may be gone already, so it cannot do without these files.
+        check_parts(engine.files(), &task.folder, &task.content.parts)
+            .map_err(|error| BootError::Damaged { region: region.id, why: format!("its snapshot is lost: {error}") })?;
         let mut taking =
             SnapshotInstaller { next: Step::Cut, ..SnapshotInstaller::new(engine.clone(), log.clone(), task, false) };
         while !taking.step()? {}

@@ -39,6 +39,18 @@ pub enum BootError {
     },
 }
 
+impl BootError {
+    /// Returns whether the store's files are damaged, as opposed to locked or out of reach.
+    pub fn is_damage(&self) -> bool {
+        matches!(
+            self,
+            BootError::Engine(EngineError::Corrupt(_))
+                | BootError::Log(LogError::Corrupt(_))
+                | BootError::Damaged { .. }
+        )
+    }
+}
+
 /// Durably creates this store's replicas of the cluster's initial `regions`. It is safe to call at every start:
 /// existing replicas are left alone, and destroyed ones are not recreated.
 pub fn bootstrap(

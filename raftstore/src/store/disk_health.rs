@@ -1,4 +1,4 @@
-//! Handles a disk that is full or hangs: the store moves its leaders away and reports its state. Does no I/O itself.
+//! Handles a disk that is full, hangs or has damaged files: the store moves its leaders away and reports its state.
 //!
 //! ```text
 //!   free          ▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁ reserve ▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁ a quarter of it ▁▁▁▁▁▁▁▁▁▁▁▁▁▁ 0
@@ -16,7 +16,7 @@
 use std::time::Duration;
 
 use proto::{
-    PD_REGION, RegionId, StoreId,
+    PD_REGION, PeerRole, RegionId, StoreId,
     wire::{DiskRoom, RegionError},
 };
 use tracing::{info, warn};
@@ -93,19 +93,42 @@ impl StoreCore {
         if store == self.config.store { self.room } else { self.beats.room(store) }
     }
 
-    /// Returns whether this store is fit to lead regions: it has enough disk space, and its disk does not hang. A hang
-    /// is a Raft log sync that has been pending for an election timeout.
+    /// Returns whether this store is fit to lead regions: its disk has space and no damage, and does not hang. A
+    /// hang is a Raft log sync that has been pending for an election timeout.
     pub(super) fn may_lead(&self, now: Instant) -> bool {
         let waits = self.writes.waiting_since().map_or(Duration::ZERO, |since| now.since(since));
-        self.room == DiskRoom::Enough && waits < self.config.election_timeout()
+        self.disk_defect(self.config.store).is_none() && waits < self.config.election_timeout()
     }
 
-    /// Transfers this store's leaders to healthy stores if its own disk is full or hangs. Call it every tick.
+    /// Returns what keeps a store's disk from serving a leader, if anything.
+    pub(super) fn disk_defect(&self, store: StoreId) -> Option<&'static str> {
+        if self.beats.is_damaged(store) {
+            return Some("has a damaged file");
+        }
+        (self.room_of(store) != DiskRoom::Enough).then_some("is below its reserve")
+    }
+
+    /// Transfers the leadership of a region whose data this store cannot read. If all other voters are damaged too,
+    /// the leadership goes to them in the order of their store ids, until it reaches one whose copy is good.
+    pub(super) fn hand_over_unreadable(&mut self, now: Instant, region: RegionId) {
+        let Some(replica) = self.replicas.get(&region).filter(|replica| replica.leads()) else { return };
+        let own = self.config.store;
+        let voters = replica.region().peers.iter().filter(|peer| peer.role == PeerRole::Voter).map(|peer| peer.store);
+        let mut heirs = Vec::from_iter(voters.filter(|store| *store != own && self.beats.lives(*store)));
+        heirs.sort_by_key(|store| (self.disk_defect(*store).is_some(), *store < own, *store));
+        if let Some(replica) = self.replica(region) {
+            heirs.into_iter().find(|heir| replica.give_up(now, |store| store == *heir));
+        }
+    }
+
+    /// Transfers this store's leaders to healthy stores if its own disk is unfit. Call it every tick.
     pub(super) fn hand_over(&mut self, now: Instant) {
         if self.may_lead(now) {
             return;
         }
-        let able = |store| self.beats.lives(store) && self.beats.room(store) == DiskRoom::Enough;
+        let able = |store| {
+            self.beats.lives(store) && self.beats.room(store) == DiskRoom::Enough && !self.beats.is_damaged(store)
+        };
         let led = self.replicas.iter_mut().filter(|(_, replica)| replica.leads());
         // Replicas are visited in order of region id, so PD's region (id 1) is transferred first.
         let given = led.filter_map(|(region, replica)| replica.give_up(now, able).then_some(*region));

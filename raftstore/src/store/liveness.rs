@@ -31,6 +31,8 @@ pub(super) struct StoreLiveness {
     neighbours: BTreeMap<StoreId, RemoteStore>,
     /// The other stores whose free disk space is below their reserve.
     full: Arc<BTreeSet<StoreId>>,
+    /// The stores that have damaged files, this one included.
+    damaged: BTreeSet<StoreId>,
     ticks: u32,
     /// When the last log sync completed.
     synced: Instant,
@@ -43,6 +45,7 @@ impl StoreLiveness {
         StoreLiveness {
             neighbours: BTreeMap::new(),
             full: Arc::default(),
+            damaged: BTreeSet::new(),
             ticks: 0,
             synced: now,
             targets: BTreeSet::new(),
@@ -79,11 +82,26 @@ impl StoreLiveness {
         Arc::clone(&self.full)
     }
 
+    /// Returns whether a store is known to have damaged files.
+    pub(super) fn is_damaged(&self, store: StoreId) -> bool {
+        self.damaged.contains(&store)
+    }
+
+    /// Records whether a store has damaged files.
+    pub(super) fn set_damaged(&mut self, store: StoreId, is_damaged: bool) {
+        if is_damaged {
+            self.damaged.insert(store);
+        } else {
+            self.damaged.remove(&store);
+        }
+    }
+
     /// Records another store's heartbeat. Returns whether that store is new or has restarted.
     fn heard(&mut self, now: Instant, beat: wire::StoreBeat) -> bool {
         let (store, room) = (StoreId(beat.store_id), beat.room());
         let neighbour = RemoteStore { boot_id: beat.boot_id, heard: now, silent: false, room };
         let before = self.neighbours.insert(store, neighbour);
+        self.set_damaged(store, beat.damaged);
         if (room != DiskRoom::Enough) != self.full.contains(&store) {
             let full = Arc::make_mut(&mut self.full);
             if room == DiskRoom::Enough {
@@ -124,8 +142,12 @@ impl StoreCore {
             let peers = self.replicas.values().flat_map(|replica| replica.region().peers.iter());
             self.beats.targets = peers.map(|peer| peer.store).filter(|store| *store != own).collect();
         }
-        let beat =
-            wire::StoreBeat { store_id: self.config.store.0, boot_id: self.config.boot_id, room: self.room as i32 };
+        let beat = wire::StoreBeat {
+            store_id: self.config.store.0,
+            boot_id: self.config.boot_id,
+            room: self.room as i32,
+            damaged: self.beats.is_damaged(self.config.store),
+        };
         let message = wire::RaftMessage { beat: Some(beat), ..wire::RaftMessage::default() };
         out.messages.extend(self.beats.targets.iter().map(|store| (*store, message.clone())));
     }
@@ -160,7 +182,7 @@ mod tests {
     #[test]
     fn silence_and_restarts_are_noticed_once() {
         let (mut beats, election) = (StoreLiveness::new(at(0)), Duration::from_millis(1000));
-        let beat = |boot_id| wire::StoreBeat { store_id: 2, boot_id, room: 0 };
+        let beat = |boot_id| wire::StoreBeat { store_id: 2, boot_id, ..Default::default() };
         assert!(beats.heard(at(0), beat(7)), "it was not known");
         assert!(!beats.heard(at(900), beat(7)) && beats.lives(StoreId(2)));
         assert!(beats.fallen_silent(at(1800), election).is_empty());

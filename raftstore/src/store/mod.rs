@@ -259,6 +259,8 @@ impl StoreCore {
             Event::SnapshotArrived(arrived) => self.snapshot_arrived(now, *arrived, out),
             Event::SnapshotTaken(region) => self.snapshot_taken(region, out),
             Event::DiskFree(bytes) => self.disk_free(bytes),
+            Event::Damaged => self.beats.set_damaged(self.config.store, true),
+            Event::Unreadable(region) => self.hand_over_unreadable(now, region),
             Event::Resolve(ts, regions) => self.resolve(now, ts, &regions, out),
         }
     }
@@ -287,9 +289,9 @@ impl StoreCore {
             return out.replies.push((ticket, RequestOutcome::Admin(Err(AdminError::Refused(why)))));
         }
         if let AdminChange::Transfer(to) = request.change
-            && self.beats.room(to) > DiskRoom::Enough
+            && let Some(defect) = self.disk_defect(to)
         {
-            let why = format!("the disk of {to} is below its reserve: it takes no leadership");
+            let why = format!("the disk of {to} {defect}: it takes no leadership");
             return out.replies.push((ticket, RequestOutcome::Admin(Err(AdminError::Refused(why)))));
         }
         let neighbour = match &request.change {
@@ -347,6 +349,7 @@ impl StoreCore {
             apply,
             leader_applies,
             room: self.room,
+            lost_log: out.lost_log,
             ..Effects::default()
         };
         out.needed.into_iter().for_each(|store| self.spares.was_needed(store));

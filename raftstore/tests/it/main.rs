@@ -1,5 +1,6 @@
 //! Stores with their threads and files, in one process.
 
+mod damage;
 mod hostile;
 mod many_regions;
 mod threads;

@@ -99,6 +99,7 @@ fn store_findings(store: &StoreView, history: &History) -> Vec<Finding> {
         memory.is_some_and(|last| last.resident_bytes > last.memory_limit_bytes / 100 * MEMORY_PERCENT_MIN);
     let conditions = [
         (is_full, Severity::Critical, "has a full disk", "stores"),
+        (store.state == "damaged", Severity::Critical, "has a damaged file", "stores"),
         (is_nearly_full && !is_full, Severity::Warning, "has little free disk space", "stores"),
         (store.slow_score >= SLOW_SCORE_MIN, Severity::Warning, "has a slow disk", "stores"),
         (store.state == "draining", Severity::Warning, "is draining", "stores"),

@@ -29,7 +29,7 @@ pub struct StoreView {
     pub address: String,
     /// The address of the SQL port of the store's node.
     pub sql_address: String,
-    /// The store's state: `up`, `disconnected`, `down`, `draining` or `full`.
+    /// The store's state: `up`, `disconnected`, `down`, `draining`, `full` or `damaged`.
     pub state: String,
     /// The store's location labels as `key=value`, sorted.
     pub labels: Vec<String>,

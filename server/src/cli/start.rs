@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use futures::FutureExt;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -12,6 +13,7 @@ use crate::{
         LogOptions, {self},
     },
     process::Server,
+    storage::Restart,
 };
 
 /// Flags of `flaredb start`.
@@ -30,7 +32,12 @@ pub struct StartCommand {
 pub fn run(command: StartCommand) -> anyhow::Result<()> {
     logging::start(&command.log)?;
     let settings = command.options.over_file(command.config.as_deref())?.settle()?;
-    runtime()?.block_on(one_node(settings))
+    let (data_dir, runtime) = (settings.data_dir.clone(), runtime()?);
+    let outcome = runtime.block_on(one_node(settings));
+    match outcome.as_ref().err().and_then(Restart::after) {
+        Some(restart) => restart.execute(&data_dir),
+        None => outcome,
+    }
 }
 
 /// Builds the main runtime for sockets and sessions, with one thread per core.
@@ -51,17 +58,24 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
 async fn one_node(settings: NodeSettings) -> anyhow::Result<()> {
     let mut ending = ShutdownSignals::listen()?;
     let server = Server::open(settings).await?;
-    tokio::select! {
-        started = server.start() => started?,
-        () = ending.asked() => {
-            server.drain().await;
-            return Ok(());
-        }
-        reason = server.node.must_end() => anyhow::bail!(reason),
-    }
+    let serve = async {
+        server.start().await?;
+        std::future::pending().await
+    };
     let reason = tokio::select! {
+        failure = serve => return failure,
         () = ending.asked() => None,
         reason = server.node.must_end() => Some(reason),
+        (restart, may_drain) = server.storage.restart_needed() => {
+            if may_drain {
+                server.drain().await;
+            }
+            // A node that was told to stop meanwhile must not come back. Its next start finds the damage again.
+            if ending.asked().now_or_never().is_some() {
+                return Ok(());
+            }
+            restart.execute(&server.settings.data_dir)
+        }
     };
     // Drain whether a signal or the node itself caused the shutdown, so that SQL clients learn why their sessions end.
     server.drain().await;

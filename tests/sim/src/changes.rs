@@ -313,10 +313,12 @@ impl RegionChanger {
     /// differ.
     fn compare(&self, region: &Region, here: &BTreeMap<StoreId, ReplicaStatus>) -> Result<Result<(), String>, String> {
         let look = |store: &StoreId| {
-            let engine = self.stores.engine(node_of(*store));
-            (*store, (applied(&engine, region.id), tree_of(&*engine.snapshot(), region).expect("memory does not fail")))
+            let runs_it = |node: &usize| self.stores.store(*node).is_some_and(|handle| handle.store() == *store);
+            let engine = self.stores.engine((0..self.stores.nodes()).find(runs_it).ok_or("a store has stopped")?);
+            let tree = tree_of(&*engine.snapshot(), region).map_err(|error| format!("{store}: {error}"))?;
+            Ok::<_, String>((*store, (applied(&engine, region.id), tree)))
         };
-        let seen: BTreeMap<_, _> = here.keys().map(look).collect();
+        let seen: BTreeMap<_, _> = here.keys().map(look).collect::<Result<_, _>>()?;
         let indexes: BTreeMap<_, _> = seen.iter().map(|(store, (applied, _))| (store, applied)).collect();
         let Some((first, (index, tree))) = seen.first_key_value() else { return Ok(Ok(())) };
         if indexes.values().any(|other| *other != index) {

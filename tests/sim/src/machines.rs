@@ -23,7 +23,18 @@ const DRIFT_PPM_MAX: i64 = 5_000;
 struct DurableState {
     engine: MemoryEngine,
     log: Arc<MemoryLog>,
+    /// The sync ledger: how many of the log's batches were synced when the node last crashed.
+    synced_batches: u64,
 }
+
+impl DurableState {
+    fn empty() -> Self {
+        DurableState { engine: MemoryEngine::crashable(), log: Arc::new(MemoryLog::crashable()), synced_batches: 0 }
+    }
+}
+
+/// The synced contents of a node's engines at one moment.
+pub struct DiskImage(DurableState);
 
 /// All machines of a cluster.
 pub struct Machines {
@@ -56,14 +67,12 @@ impl Machines {
     /// Creates `nodes` simulated machines, each with an empty disk and a random clock drift.
     pub fn new(world: World, nodes: usize) -> Machines {
         let mut rng = world.rng("machines");
-        let durable_state =
-            |_| DurableState { engine: MemoryEngine::crashable(), log: Arc::new(MemoryLog::crashable()) };
         Machines {
             network: Network::new(world.clone()),
             disks: (0..nodes).map(|node| Disk::new(world.clone(), &format!("disk {node}"))).collect(),
             drift_ppm: (0..nodes).map(|_| rng.random_range(-DRIFT_PPM_MAX..=DRIFT_PPM_MAX)).collect(),
             wall_offset_ms: (0..nodes).map(|_| Arc::default()).collect(),
-            durable_states: Mutex::new((0..nodes).map(durable_state).collect()),
+            durable_states: Mutex::new((0..nodes).map(|_| DurableState::empty()).collect()),
             world,
         }
     }
@@ -117,15 +126,43 @@ impl Machines {
     pub fn crash(&self, node: NodeIndex) {
         self.world.crash(node);
         let mut durable_states = self.durable_states.lock();
-        let DurableState { engine, log } = &durable_states[node];
+        let DurableState { engine, log, .. } = &durable_states[node];
         let (state_kept, log_kept) =
             (self.disks[node].survivors(engine.unsynced()), self.disks[node].survivors(log.unsynced()));
-        durable_states[node] =
-            DurableState { engine: engine.after_crash(state_kept), log: Arc::new(log.after_crash(log_kept)) };
+        let synced_batches = log.synced_batches();
+        durable_states[node] = DurableState {
+            engine: engine.after_crash(state_kept),
+            log: Arc::new(log.after_crash(log_kept)),
+            synced_batches,
+        };
+    }
+
+    /// Copies what a node has synced so far.
+    pub fn image(&self, node: NodeIndex) -> DiskImage {
+        let durable_states = self.durable_states.lock();
+        let DurableState { engine, log, .. } = &durable_states[node];
+        DiskImage(DurableState { engine: engine.after_crash(0), log: Arc::new(log.after_crash(0)), synced_batches: 0 })
+    }
+
+    /// Cuts the engines of a crashed node back to `image`. Its sync ledger stays.
+    pub fn cut_back(&self, node: NodeIndex, image: DiskImage) {
+        let durable_state = &mut self.durable_states.lock()[node];
+        *durable_state = DurableState { synced_batches: durable_state.synced_batches, ..image.0 };
+    }
+
+    /// Returns whether the log of a crashed node is behind its sync ledger.
+    pub fn has_lost_writes(&self, node: NodeIndex) -> bool {
+        let durable_state = &self.durable_states.lock()[node];
+        durable_state.log.synced_batches() < durable_state.synced_batches
+    }
+
+    /// Gives a crashed node empty engines.
+    pub fn wipe(&self, node: NodeIndex) {
+        self.durable_states.lock()[node] = DurableState::empty();
     }
 }
 
-/// Returns a node's store id: its index plus 1.
+/// Returns the id of a node's first store: its index plus 1.
 pub fn store_of(node: NodeIndex) -> StoreId {
     StoreId(node as u64 + 1)
 }

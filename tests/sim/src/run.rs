@@ -22,6 +22,7 @@ use crate::{
     },
     cluster::{
         Cluster, Settings, SystemUnderTest,
+        damage::{self, FileDamage},
         nodes::{HASTY_GC, KvOnly, Nodes},
         stores::Stores,
     },
@@ -138,6 +139,8 @@ pub enum Kind {
     Feed,
     /// The change feed's workload ([`Kind::Feed`]) on the cluster of [`Kind::Rebalance`], whose regions PD changes.
     FeedRebalance,
+    /// The bank workload ([`Kind::Bank`]) on nodes whose files get damaged, so that their stores are replaced.
+    Damage,
 }
 
 /// All kinds of runs in this build.
@@ -181,6 +184,7 @@ pub const KINDS: &[Kind] = &[
     Kind::Starved,
     Kind::Feed,
     Kind::FeedRebalance,
+    Kind::Damage,
 ];
 
 impl Kind {
@@ -192,6 +196,7 @@ impl Kind {
             Kind::Bank | Kind::RowLock => (faults::USUAL.to_vec(), TORMENT),
             Kind::FollowerRead | Kind::LargeTxn | Kind::ColumnBlocks => (faults::USUAL.to_vec(), TORMENT),
             Kind::Append | Kind::AppendSnapshot | Kind::AppendCommitted => (faults::USUAL.to_vec(), TORMENT),
+            Kind::Damage => (damage::OTHER_FAULTS.to_vec(), TORMENT * 2),
             Kind::AppendContended => (faults::DELAYS.to_vec(), TORMENT),
             Kind::Rebalance => ([faults::USUAL, &[Fault::Exile]].concat(), TORMENT * 2),
             Kind::FeedRebalance => ([faults::USUAL, &[Fault::Exile]].concat(), TORMENT),
@@ -280,6 +285,7 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
             perform(kind, world.clone(), nodes, Arc::new(Bank::default()))
         }
         Kind::ColumnBlocks => perform(kind, world.clone(), nodes(&world), Arc::new(Blocks::default())),
+        Kind::Damage => damage_files(&world, settings),
         Kind::Feed | Kind::FeedRebalance => follow_feed(kind, &world, settings),
         Kind::RowLock => perform(kind, world.clone(), nodes(&world), Arc::new(RowLockWorkload::default())),
         Kind::FollowerRead => {
@@ -334,6 +340,13 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
     }
 }
 
+/// Runs the bank workload on a cluster in which PD rebuilds the replicas of damaged stores.
+fn damage_files(world: &World, settings: &Settings) -> Report {
+    let nodes = Nodes::cluster_with(world.clone(), NODES, settings.clone(), KvOnly, hasty());
+    FileDamage::start(nodes.clone(), Kind::Damage.torment().1);
+    perform(Kind::Damage, world.clone(), nodes, Arc::new(Bank::default()))
+}
+
 /// Runs the change feed's workload on a cluster whose GC lets a consumer lag for some seconds.
 fn follow_feed(kind: Kind, world: &World, settings: &Settings) -> Report {
     let rules = stale_reads::rules();
@@ -357,7 +370,8 @@ fn perform<S: SystemUnderTest>(
 ) -> Report {
     let (done, torment) = (Arc::new(AtomicBool::new(false)), kind.torment());
     let limit = torment.1 + kind.patience();
-    let (nodes, pd_changes, last_blow) = (kind.nodes(), kind.nodes() > NODES, kind == Kind::Stores);
+    let (nodes, pd_changes, last_blow) =
+        (kind.nodes(), kind.nodes() > NODES || kind == Kind::Damage, kind == Kind::Stores);
     let play =
         Scenario { world: world.clone(), cluster: cluster.clone(), workload, torment, nodes, pd_changes, last_blow };
     let noted = done.clone();

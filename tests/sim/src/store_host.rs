@@ -206,6 +206,10 @@ impl StoreHost {
             busy.turn_is_due = false;
             busy.core.turn(now, events)
         };
+        if let Some(region) = effects.lost_log {
+            let store = self.handle.store();
+            self.drivers.world.fail(format!("the log of {region} on {store} lacks entries that it has acknowledged"));
+        }
         self.handle.answer(&mut effects);
         self.set_alarm();
         self.observe();

@@ -3,6 +3,7 @@
 mod backup;
 mod bulk;
 mod console;
+mod damage;
 mod diff;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod disks;

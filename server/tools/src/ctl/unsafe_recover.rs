@@ -95,7 +95,7 @@ pub(super) fn run(verb: &UnsafeRecoverCommand, output: Output) -> anyhow::Result
 /// The store of a stopped node, and the lock on its data directory.
 struct LockedDataDir {
     store: StoppedStore,
-    _lock: DataDir,
+    data_dir: DataDir,
 }
 
 fn open(path: &Path) -> anyhow::Result<LockedDataDir> {
@@ -106,7 +106,7 @@ fn open(path: &Path) -> anyhow::Result<LockedDataDir> {
     let engine = Arc::new(RocksEngine::open(&lock.state(), RocksOptions::default())?);
     let log = Arc::new(FileLog::open(&lock.log())?);
     let store = StoppedStore::look(engine, log).with_context(|| format!("in {}", path.display()))?;
-    Ok(LockedDataDir { store, _lock: lock })
+    Ok(LockedDataDir { store, data_dir: lock })
 }
 
 fn survey(data_dir: &Path, out: &Path, output: Output) -> anyhow::Result<String> {
@@ -149,6 +149,8 @@ fn apply(data_dir: &Path, plan: &Path, yes: bool, output: Output) -> anyhow::Res
         return Ok(show(&plan, here, output));
     }
     let wall_ms = SystemClock.wall_ms();
+    // The plan accepts the loss of synced writes, so the next start must not take that loss for damage.
+    opened.data_dir.remove_sync_ledger()?;
     let regions = opened.store.apply(&plan, wall_ms)?;
     let regions: Vec<_> = regions.iter().map(Region::from).collect();
     note(data_dir, &plan, &regions, wall_ms)?;

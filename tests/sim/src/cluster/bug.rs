@@ -79,6 +79,8 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::TornApply),
     #[cfg(feature = "planted-bugs")]
+    Bug::Store(raftstore::Planted::CutLogVotes),
+    #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::UnmarkedSnapshot),
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::SleepThroughRestart),

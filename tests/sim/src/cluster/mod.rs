@@ -8,6 +8,7 @@
 //! ```
 
 mod bug;
+pub mod damage;
 pub mod nodes;
 pub mod stores;
 

@@ -101,7 +101,7 @@ pub struct Nodes<T: Application> {
 /// One incarnation of a node, from boot to crash.
 #[derive(Clone)]
 pub struct NodeIncarnation {
-    node: Arc<Node>,
+    pub(super) node: Arc<Node>,
     clock: NodeClock,
 }
 

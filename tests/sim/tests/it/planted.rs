@@ -53,6 +53,11 @@ fn cutting_the_log_above_the_synced_state_is_found() {
 }
 
 #[test]
+fn a_cut_log_that_votes_is_found() {
+    must_be_found(Kind::Damage, 10, Bug::Store(Store::CutLogVotes));
+}
+
+#[test]
 fn an_apply_in_two_halves_is_found() {
     must_be_found(Kind::Stores, 50, Bug::Store(Store::TornApply));
 }

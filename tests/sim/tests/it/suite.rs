@@ -108,6 +108,11 @@ fn strong_namespaces_are_linearizable() {
 }
 
 #[test]
+fn damaged_stores_are_replaced_and_lose_nothing() {
+    suite_of(Kind::Damage, seeds(), &["logs cut", "blocks damaged", "stores replaced with PD's consent", "transfers"]);
+}
+
+#[test]
 fn money_is_neither_made_nor_lost() {
     suite(
         Kind::Bank,

@@ -67,6 +67,7 @@ const WALLS: &[(&str, &[&str], &str)] = &[
     ("sqlparser", &["session"], "it reads key plans and transaction control; pg reads all DDL"),
     ("usearch", &["hnsw"], "it is C++, and the other crates build without it"),
     ("rocksdb", &["raftstore"], "one door to the disk"),
+    ("librocksdb-sys", &["raftstore"], "one door to the disk"),
     ("raft-engine", &["raftstore"], "one door to the disk"),
     ("raft", &["raftstore"], "nobody else knows how regions agree"),
 ];

@@ -48,6 +48,7 @@ const PURE: &[&str] = &[
     "pd/src/placement.rs",
     "pd/src/placement_rules.rs",
     "pd/src/planner.rs",
+    "pd/src/replacement.rs",
     "pd/src/rules.rs",
     "pd/src/scheduler/",
     "pd/src/scheduling_view",

@@ -1,12 +1,17 @@
 //! The data directory, which is created if missing and locked while the process runs.
 //!
 //! ```text
-//! DIR/LOCK     flock'ed by the process that uses the directory; holds its pid for error messages
-//! DIR/VERSION  the cluster version as text, such as "active=2 target=2"; without the file the version is 1
-//! DIR/log/     raft-engine
-//! DIR/state/   RocksDB
-//! DIR/spill/   sorts and aggregates larger than their memory
+//! DIR/LOCK      flock'ed by the process that uses the directory; holds its pid for error messages
+//! DIR/VERSION   the cluster version as text, such as "active=2 target=2 crc32=…"; without the file the version is 1
+//! DIR/IDENTITY  a copy of the store's identity, with which a successor can join the cluster
+//! DIR/SYNCED    how much of the engines' files was synced (`raftstore::engine::ledger`)
+//! DIR/log/      raft-engine
+//! DIR/state/    RocksDB
+//! DIR/spill/    sorts and aggregates larger than their memory
+//! DIR/damaged/  the files of damaged stores, until their replicas are rebuilt
 //! ```
+
+pub mod quarantine;
 
 use std::{
     fs::{self, File, OpenOptions, Permissions},
@@ -18,6 +23,11 @@ use std::{
 use anyhow::{Context, bail};
 use proto::wire::{Build, ClusterVersion};
 use rustix::fs::{FlockOperation, flock};
+
+const VERSION: &str = "VERSION";
+const SYNC_LEDGER: &str = "SYNCED";
+const LOG: &str = "log";
+const STATE: &str = "state";
 
 /// A locked data directory. The lock is released when the process ends, even by a crash.
 #[derive(Debug)]
@@ -59,7 +69,13 @@ impl DataDir {
         let written =
             lock.rewind().and_then(|()| lock.set_len(0)).and_then(|()| writeln!(lock, "{}", std::process::id()));
         written.with_context(|| format!("data directory {} is not writable", path.display()))?;
-        Ok(DataDir { path: path.to_owned(), _lock: lock })
+        let data_dir = DataDir { path: path.to_owned(), _lock: lock };
+        let is_intact = fs::read_to_string(path.join(VERSION)).is_ok_and(|text| parse_version(&text).is_some());
+        if let Some(version) = data_dir.version()?.filter(|_| !is_intact) {
+            tracing::error!(path = %path.display(), "the file VERSION is damaged or missing, and is written again");
+            data_dir.sync_version(version)?;
+        }
+        Ok(data_dir)
     }
     /// Returns the path of the data directory.
     pub fn path(&self) -> &Path {
@@ -67,7 +83,7 @@ impl DataDir {
     }
     /// The directory of the Raft log (raft-engine).
     pub fn log(&self) -> PathBuf {
-        self.path.join("log")
+        self.path.join(LOG)
     }
     /// Recreates and returns the directory for queries' spill files, none of which need to outlive the process.
     pub fn spill(&self) -> anyhow::Result<PathBuf> {
@@ -80,34 +96,65 @@ impl DataDir {
     }
     /// The directory of the state engine (RocksDB).
     pub fn state(&self) -> PathBuf {
-        self.path.join("state")
+        self.path.join(STATE)
     }
     /// The cluster version that was last synced; `None` for a new directory.
     pub fn version(&self) -> anyhow::Result<Option<ClusterVersion>> {
         read_version(&self.path)
     }
     /// Replaces the cluster version atomically, and returns when the new one is durable.
-    pub fn sync_version(&self, ClusterVersion { active, target }: ClusterVersion) -> anyhow::Result<()> {
-        let (new, path) = (self.path.join("VERSION.new"), self.path.join("VERSION"));
-        let replace = || {
-            let mut file = File::create(&new)?;
-            writeln!(file, "active={active} target={target}")?;
-            file.sync_all()?;
-            fs::rename(&new, &path)?;
-            File::open(&self.path)?.sync_all()
-        };
-        replace().with_context(|| format!("{} cannot be written", path.display()))
+    pub fn sync_version(&self, version: ClusterVersion) -> anyhow::Result<()> {
+        replace_file(&self.path, VERSION, version_text(version).as_bytes())
+    }
+    /// The path of the sync ledger.
+    pub fn sync_ledger(&self) -> PathBuf {
+        self.path.join(SYNC_LEDGER)
+    }
+    /// Deletes the sync ledger, so that the next start accepts whatever the engines can recover.
+    pub fn remove_sync_ledger(&self) -> anyhow::Result<()> {
+        let path = self.sync_ledger();
+        quarantine::remove(&path).with_context(|| format!("{} cannot be deleted", path.display()))
     }
 }
 
-fn read_version(directory: &Path) -> anyhow::Result<Option<ClusterVersion>> {
-    let path = directory.join("VERSION");
-    if !path.is_file() {
-        return Ok(None);
-    }
-    let text = fs::read_to_string(&path).with_context(|| format!("{} cannot be read", path.display()))?;
+/// Replaces a file atomically, and returns when the new one is durable.
+fn replace_file(directory: &Path, name: &str, contents: &[u8]) -> anyhow::Result<()> {
+    let (new, path) = (directory.join(format!("{name}.new")), directory.join(name));
+    let replace = || {
+        let mut file = File::create(&new)?;
+        file.write_all(contents)?;
+        file.sync_all()?;
+        fs::rename(&new, &path)?;
+        sync_directory(directory)
+    };
+    replace().with_context(|| format!("{} cannot be written", path.display()))
+}
+
+fn sync_directory(path: &Path) -> std::io::Result<()> {
+    File::open(path)?.sync_all()
+}
+
+fn version_text(ClusterVersion { active, target }: ClusterVersion) -> String {
+    let fields = format!("active={active} target={target}");
+    format!("{fields} crc32={:08x}\n", crc32fast::hash(fields.as_bytes()))
+}
+
+/// Returns the version in the text of the file VERSION; `None` if it is damaged. Release 0.1 wrote no checksum.
+fn parse_version(text: &str) -> Option<ClusterVersion> {
     let field = |name: &str| text.split_whitespace().find_map(|word| word.strip_prefix(name)?.parse().ok());
-    let version = field("active=").zip(field("target=")).map(|(active, target)| ClusterVersion { active, target });
+    let version = ClusterVersion { active: field("active=")?, target: field("target=")? };
+    (!text.contains("crc32=") || text == version_text(version)).then_some(version)
+}
+
+/// Reads the cluster version. If its file is damaged or missing, the copy of the store's identity supplies it.
+fn read_version(directory: &Path) -> anyhow::Result<Option<ClusterVersion>> {
+    let path = directory.join(VERSION);
+    let copy = || quarantine::read_identity(directory).and_then(|identity| identity.version);
+    if !path.is_file() {
+        return Ok(copy());
+    }
+    let bytes = fs::read(&path).with_context(|| format!("{} cannot be read", path.display()))?;
+    let version = parse_version(&String::from_utf8_lossy(&bytes)).or_else(copy);
     version
         .map(Some)
         .with_context(|| format!("{} is damaged: it should read like \"active=2 target=2\"", path.display()))
@@ -166,6 +213,18 @@ mod tests {
         }
         let reopened = DataDir::open(temp.path(), &Build::current()).unwrap();
         assert_eq!(reopened.version().unwrap(), Some(ClusterVersion::at(2)));
+    }
+
+    #[test]
+    fn a_damaged_version_is_restored_from_the_identity() {
+        let (temp, version) = (tempfile::tempdir().unwrap(), ClusterVersion::at(2));
+        let identity = proto::wire::StoreIdentity { version: Some(version), ..Default::default() };
+        DataDir::open(temp.path(), &Build::current()).unwrap().write_identity(&identity).unwrap();
+        for text in [version_text(version).replace("target=2", "target=6"), "active=".into()] {
+            fs::write(temp.path().join(VERSION), text).unwrap();
+            assert_eq!(DataDir::open(temp.path(), &Build::current()).unwrap().version().unwrap(), Some(version));
+            assert_eq!(fs::read_to_string(temp.path().join(VERSION)).unwrap(), version_text(version));
+        }
     }
 
     #[test]

@@ -4,6 +4,8 @@
 //! crash RocksDB recovers to a point in time (a prefix of the batches), and the Raft log is replayed from there.
 //! [`Engine::sync`] advances that point, and with it how far the Raft log may be truncated.
 
+mod integrity;
+
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -16,17 +18,21 @@ use std::{
 use bytes::Bytes;
 use proto::KeyRange;
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRawIterator,
-    IngestExternalFileOptions, Options, Range, ReadOptions, SliceTransform, SnapshotWithThreadMode, SstFileWriter,
+    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRawIterator, InfoLogger,
+    IngestExternalFileOptions, LogLevel, Options, Range, ReadOptions, SliceTransform, SnapshotWithThreadMode,
+    SstFileWriter,
 };
 
 use super::{
-    Cf, Cursor, Engine, EngineError, Files, GROUP_SUFFIX_LEN, ObserverSlot, Part, Snapshot, SortedRecords, WriteBatch,
-    WriteOp,
+    Cf, Cursor, Engine, EngineError, Files, GROUP_SUFFIX_LEN, Integrity, ObserverSlot, Part, Snapshot, SortedRecords,
+    WriteBatch, WriteOp,
     files::DiskFiles,
+    ledger::FileChecksum,
     part_name,
     parts::{self, PartWriter},
 };
+use crate::damage::{DamageSlot, Severity};
+use integrity::StateLedger;
 
 /// RocksDB's memory and thread settings. The defaults let three processes fit on a small machine.
 #[derive(Clone, Copy, Debug)]
@@ -54,8 +60,6 @@ const MEMTABLES_AT_MOST: usize = 3;
 const WAL_BYTES_AT_MOST: u64 = 256 << 20;
 /// Bloom filter bits per key, for about 1 % false positives.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
-/// The number of RocksDB's own text log files to keep.
-const TEXT_LOGS_KEPT: usize = 4;
 /// The limit on open files. Each costs a file descriptor, and memory for its index and filter.
 const OPEN_FILES_AT_MOST: i32 = 1024;
 
@@ -78,6 +82,9 @@ const PENDING_COMPACTION_BYTES: (u64, u64) = (16 << 30, 64 << 30);
 /// delayed by 30 days.
 const REWRITE_LATE: &str = "bottommost_file_compaction_delay=2592000";
 
+/// A RocksDB option that records a checksum of each whole SST file in the manifest.
+const FILE_CHECKSUMS: &str = "file_checksum_gen_factory=FileChecksumGenCrc32cFactory";
+
 const CF_NAMES: [(Cf, &str); 3] = [(Cf::Data, "data"), (Cf::Lock, "lock"), (Cf::Meta, "meta")];
 
 /// RocksDB's properties that become metrics: the property, the metric's name and its help text.
@@ -97,6 +104,8 @@ pub struct RocksEngine {
     files: Arc<DiskFiles>,
     scratch_files: Arc<AtomicU64>,
     observer: Arc<ObserverSlot>,
+    ledger: Option<Arc<StateLedger>>,
+    damage: Arc<DamageSlot>,
 }
 
 /// The subdirectory for snapshot folders. It is inside RocksDB's directory, because ingestion hard-links from it.
@@ -105,15 +114,28 @@ const FILES: &str = "snapshots";
 const SCRATCH: &str = "scratch";
 
 impl RocksEngine {
-    /// Opens or creates the database in `directory`. Fails if another process has it open, or if the directory cannot
-    /// be written.
+    /// Like [`RocksEngine::open_checked`], but accepts whatever RocksDB can recover. It is for offline tools.
     pub fn open(directory: &Path, options: RocksOptions) -> Result<Self, EngineError> {
+        Self::open_checked(directory, options, Integrity::default())
+    }
+
+    /// Opens or creates the database in `directory`. If damage is already known, compactions stay off.
+    ///
+    /// Fails with `Corrupt` if synced data is lost. Fails with `Directory` if another process has the database open, or
+    /// if the directory cannot be written.
+    pub fn open_checked(directory: &Path, options: RocksOptions, integrity: Integrity) -> Result<Self, EngineError> {
+        let Integrity { ledger, damage } = integrity;
         super::writable_directory(directory)?;
+        ledger.iter().try_for_each(|ledger| integrity::check_manifest(ledger, directory))?;
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
-        let families = CF_NAMES
-            .map(|(cf, name)| ColumnFamilyDescriptor::new(name, family_options(cf, options.memtable_bytes, &cache)));
+        let families = CF_NAMES.map(|(cf, name)| {
+            let mut family = family_options(cf, options.memtable_bytes, &cache);
+            family.set_disable_auto_compactions(damage.is_set());
+            ColumnFamilyDescriptor::new(name, family)
+        });
         let db = DB::open_cf_descriptors(&database_options(options), directory, families)
             .map_err(|e| open_error(directory, &e))?;
+        let ledger = ledger.map(|ledger| StateLedger::open(&db, ledger)).transpose()?.map(Arc::new);
         let scratch = directory.join(SCRATCH);
         if scratch.exists() {
             fs::remove_dir_all(&scratch).map_err(|e| file_error(&scratch, &e))?;
@@ -124,7 +146,19 @@ impl RocksEngine {
             scratch_files: Arc::default(),
             observer: Arc::default(),
             files: Arc::new(DiskFiles::open(&directory.join(FILES))?),
+            ledger,
+            damage,
         })
+    }
+
+    /// Returns the checksums of the SST files, and brings that of the manifest up to date in the ledger.
+    pub fn file_checksums(&self) -> Result<Vec<FileChecksum>, EngineError> {
+        self.record_manifest()?;
+        integrity::table_checksums(&self.db)
+    }
+
+    fn record_manifest(&self) -> Result<(), EngineError> {
+        self.ledger.as_ref().map_or(Ok(()), |ledger| ledger.record_manifest(&self.db))
     }
 
     fn scratch_file(&self) -> PathBuf {
@@ -135,7 +169,9 @@ impl RocksEngine {
     fn take_files(&self, cf: Cf, paths: Vec<PathBuf>) -> Result<(), EngineError> {
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
-        self.db.ingest_external_file_cf_opts(self.family(cf)?, &options, paths).map_err(io)
+        self.db.ingest_external_file_cf_opts(self.family(cf)?, &options, paths).map_err(reporting(&self.damage))?;
+        // Only the manifest knows of these files, so the ledger must have it before their log entry counts as applied.
+        self.record_manifest()
     }
 
     fn family(&self, cf: Cf) -> Result<&ColumnFamily, EngineError> {
@@ -144,10 +180,12 @@ impl RocksEngine {
 }
 
 fn database_options(options: RocksOptions) -> Options {
-    let mut db = Options::default();
+    let mut db = Options::default().get_options_from_string(FILE_CHECKSUMS).expect("RocksDB has the option");
     db.create_if_missing(true);
     db.create_missing_column_families(true);
     db.set_wal_recovery_mode(rocksdb::DBRecoveryMode::PointInTime);
+    // Without this, recovery skips a missing or shortened file in the middle of the write-ahead log.
+    db.set_track_and_verify_wals_in_manifest(true);
     // Avoid a system call per write: the WAL buffer is flushed only when full, at a memtable switch, and in `sync`.
     db.set_manual_wal_flush(true);
     db.set_max_total_wal_size(WAL_BYTES_AT_MOST);
@@ -155,10 +193,20 @@ fn database_options(options: RocksOptions) -> Options {
     db.set_max_background_jobs(options.background_jobs);
     db.set_bytes_per_sync(1 << 20);
     db.set_max_open_files(OPEN_FILES_AT_MOST);
-    db.set_keep_log_file_num(TEXT_LOGS_KEPT);
+    db.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Info, log_message));
     db.set_stats_dump_period_sec(0);
     db.set_paranoid_checks(true);
     db
+}
+
+/// Passes a message of RocksDB to the node's log, under the target `rocksdb`.
+fn log_message(level: LogLevel, message: &str) {
+    let message = message.trim_end();
+    match level {
+        LogLevel::Error | LogLevel::Fatal => tracing::error!(target: "rocksdb", "{message}"),
+        LogLevel::Warn => tracing::warn!(target: "rocksdb", "{message}"),
+        _ => tracing::debug!(target: "rocksdb", "{message}"),
+    }
 }
 
 /// The table options of all SST files, including ingested ones.
@@ -223,10 +271,10 @@ fn family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Options {
 
 fn open_error(directory: &Path, error: &rocksdb::Error) -> EngineError {
     let (place, text) = (directory.display(), error.to_string());
-    if text.contains("LOCK") || text.contains("lock hold") {
-        EngineError::Directory(format!("{place} is in use by another process; stop it or choose another directory"))
-    } else if matches!(error.kind(), rocksdb::ErrorKind::Corruption) {
+    if matches!(error.kind(), rocksdb::ErrorKind::Corruption) {
         EngineError::Corrupt(format!("{place}: {text}"))
+    } else if text.contains("LOCK") || text.contains("lock hold") {
+        EngineError::Directory(format!("{place} is in use by another process; stop it or choose another directory"))
     } else {
         EngineError::Directory(format!("can't open the state in {place}: {text}"))
     }
@@ -243,6 +291,19 @@ fn io(error: rocksdb::Error) -> EngineError {
     }
 }
 
+/// Reports `error` as damage if it is a failed checksum, and returns it.
+fn report(damage: &DamageSlot, error: EngineError) -> EngineError {
+    if let EngineError::Corrupt(reason) = &error {
+        damage.report(Severity::BadChecksum, reason);
+    }
+    error
+}
+
+/// Returns a function that converts an error of the open database, and reports it if it is damage.
+fn reporting(damage: &DamageSlot) -> impl Fn(rocksdb::Error) -> EngineError {
+    move |error| report(damage, io(error))
+}
+
 /// Returns the end of a range as an explicit key, which RocksDB requires. An empty `end` means "unbounded", and becomes
 /// a key above all stored keys.
 fn end_key(end: &[u8]) -> &[u8] {
@@ -257,7 +318,7 @@ fn family(db: &DB, cf: Cf) -> Result<&ColumnFamily, EngineError> {
 
 impl Engine for RocksEngine {
     fn snapshot(&self) -> Arc<dyn Snapshot> {
-        Arc::new(RocksSnapshot::new(self.db.clone()))
+        Arc::new(RocksSnapshot::new(self.db.clone(), self.damage.clone()))
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError> {
@@ -276,13 +337,22 @@ impl Engine for RocksEngine {
             }
         }
         self.observer.writing(&batch.ops);
-        self.db.write(writes).map_err(io)?;
+        self.db.write(writes).map_err(reporting(&self.damage))?;
         self.observer.written(&batch.ops);
         Ok(())
     }
 
     fn observer(&self) -> &ObserverSlot {
         &self.observer
+    }
+
+    fn damage(&self) -> &DamageSlot {
+        &self.damage
+    }
+
+    fn pause_compactions(&self) -> Result<(), EngineError> {
+        let pause = |cf| self.db.set_options_cf(self.family(cf)?, &[("disable_auto_compactions", "true")]).map_err(io);
+        CF_NAMES.into_iter().try_for_each(|(cf, _)| pause(cf))
     }
 
     fn statistics(&self) -> Vec<super::Statistic> {
@@ -310,7 +380,10 @@ impl Engine for RocksEngine {
     }
 
     fn sync(&self) -> Result<(), EngineError> {
-        self.db.flush_wal(true).map_err(io)
+        match &self.ledger {
+            Some(ledger) => ledger.sync(&self.db).map_err(|error| report(&self.damage, error)),
+            None => self.db.flush_wal(true).map_err(reporting(&self.damage)),
+        }
     }
 
     fn approximate_size(&self, start: &[u8], end: &[u8]) -> Result<u64, EngineError> {
@@ -388,18 +461,19 @@ struct RocksSnapshot {
     // This field must be declared before `db`, so that the snapshot is dropped before the database that it borrows.
     snapshot: SnapshotWithThreadMode<'static, DB>,
     db: Arc<DB>,
+    damage: Arc<DamageSlot>,
 }
 
 impl RocksSnapshot {
     #[allow(unsafe_code)]
-    fn new(db: Arc<DB>) -> Self {
+    fn new(db: Arc<DB>, damage: Arc<DamageSlot>) -> Self {
         let snapshot = db.snapshot();
         // SAFETY: the snapshot borrows the DB behind the Arc, which does not move and which `self.db` keeps alive
         // longer than `self.snapshot` (fields drop in order). The 'static never leaves this struct.
         let snapshot = unsafe {
             std::mem::transmute::<SnapshotWithThreadMode<'_, DB>, SnapshotWithThreadMode<'static, DB>>(snapshot)
         };
-        RocksSnapshot { snapshot, db }
+        RocksSnapshot { snapshot, db, damage }
     }
 
     fn cursor_with<'a>(&'a self, mut options: ReadOptions, cf: Cf, upper: &[u8]) -> Box<dyn Cursor + 'a> {
@@ -407,13 +481,13 @@ impl RocksSnapshot {
             options.set_iterate_upper_bound(upper);
         }
         let iterator = family(&self.db, cf).map(|family| self.snapshot.raw_iterator_cf_opt(family, options));
-        Box::new(RocksCursor { iterator })
+        Box::new(RocksCursor { iterator, damage: &self.damage })
     }
 }
 
 impl Snapshot for RocksSnapshot {
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let value = self.snapshot.get_pinned_cf(family(&self.db, cf)?, key).map_err(io)?;
+        let value = self.snapshot.get_pinned_cf(family(&self.db, cf)?, key).map_err(reporting(&self.damage))?;
         Ok(value.map(|v| Bytes::copy_from_slice(&v)))
     }
 
@@ -434,6 +508,7 @@ impl Snapshot for RocksSnapshot {
 struct RocksCursor<'a> {
     /// The iterator, or the error from creating it, which the first seek returns.
     iterator: Result<DBRawIterator<'a>, EngineError>,
+    damage: &'a DamageSlot,
 }
 
 impl<'a> RocksCursor<'a> {
@@ -443,7 +518,7 @@ impl<'a> RocksCursor<'a> {
         if iterator.valid() {
             return Ok(true);
         }
-        iterator.status().map_err(io)?;
+        iterator.status().map_err(reporting(self.damage))?;
         Ok(false)
     }
 

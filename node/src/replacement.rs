@@ -1,0 +1,65 @@
+//! Replaces a store whose files are damaged by an empty one on the same node.
+//!
+//! ```text
+//!   damage ─► the store stops ─► its files are set aside ─► a new store registers, and names its predecessor
+//!          ─► PD counts the predecessor as down, and rebuilds its replicas ─► the predecessor is removed
+//! ```
+//!
+//! The new store has new peer ids. So it votes only in regions that have given it their data, and no quorum counts on
+//! a promise that the damaged store may have forgotten. The caller restarts the node and moves the files.
+
+use std::{sync::Arc, time::Duration};
+
+use kv::Clock;
+use proto::wire::{PeerRole, StoreChange, StoreChangeRequest, StoreIdentity};
+
+use crate::{Membership, PdClient};
+
+/// The pause between two attempts to remove a replaced store from the cluster.
+const REMOVE_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// Returns whether a successor of this store could join the cluster: PD's region has a quorum without the store.
+pub fn can_be_replaced(identity: &StoreIdentity) -> bool {
+    let peers = identity.pd_region.iter().flat_map(|region| &region.peers);
+    let voters = Vec::from_iter(peers.filter(|peer| peer.role() != PeerRole::Learner));
+    voters.iter().filter(|peer| peer.store_id != identity.store_id).count() * 2 > voters.len()
+}
+
+/// Returns the identity with which the successor of a store starts.
+pub fn successor(mut identity: StoreIdentity) -> StoreIdentity {
+    let store = std::mem::take(&mut identity.store_id);
+    identity.predecessors.extend((store != 0).then_some(store));
+    identity
+}
+
+/// Removes this store's predecessors from the cluster. PD refuses that until all their replicas are rebuilt.
+pub(crate) async fn remove_predecessors(membership: Arc<Membership>, pd: PdClient, clock: Arc<dyn Clock>) {
+    for store_id in membership.predecessors() {
+        let request = StoreChangeRequest { store_id, change: StoreChange::Remove as i32 };
+        while let Err(error) = pd.change_store(request).await {
+            tracing::debug!(store = store_id, %error, "a replaced store cannot be removed yet");
+            clock.sleep(REMOVE_AGAIN_AFTER).await;
+        }
+        tracing::warn!(store = store_id, "all replicas of the damaged store are rebuilt, and it is removed");
+    }
+    if let Err(error) = membership.forget_predecessors() {
+        tracing::error!(%error, "the end of the replacement could not be recorded");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::wire::{Peer, Region};
+
+    use super::*;
+
+    #[test]
+    fn a_store_that_pd_cannot_do_without_is_not_replaced() {
+        let identity = |store_id, voters: &[u64]| {
+            let peers = voters.iter().map(|store| Peer { id: *store, store_id: *store, ..Peer::default() }).collect();
+            StoreIdentity { store_id, pd_region: Some(Region { peers, ..Region::default() }), ..Default::default() }
+        };
+        assert!(can_be_replaced(&identity(1, &[1, 2, 3])) && can_be_replaced(&identity(2, &[1])));
+        assert!(!can_be_replaced(&identity(1, &[1])) && !can_be_replaced(&identity(1, &[1, 2])));
+    }
+}

@@ -1,0 +1,254 @@
+//! The sync ledger: a small file that says how much of each append-only file of the store was synced.
+//!
+//! raft-engine and RocksDB take a bad record near the end of a file for a write that a crash has torn, and drop it with
+//! everything behind it. Neither notices a file that was cut short, deleted, or replaced by an older copy. The ledger
+//! tells these cases apart: bytes within a file's synced length were promised to others, and bytes beyond it were not.
+//!
+//! ```text
+//! state-syncs 212                          the number of the state engine's last sync
+//! log/0000000000000003.raftlog 88211 1c9e2f40     path below the data directory, synced bytes, their CRC-32C
+//! state/MANIFEST-000041 1733 0b7d11aa
+//! crc32c 5f0c93e1                          the checksum of the lines above; what follows it is padding
+//! ```
+//!
+//! The ledger is overwritten in place after each sync, before anything is acknowledged. It is itself synced only by
+//! [`SyncLedger::sync`], so a commit still costs one sync. After a power loss it may therefore be behind, but never
+//! ahead.
+
+use std::{
+    collections::BTreeMap,
+    fmt::Write as _,
+    fs::{File, OpenOptions},
+    io::{self, ErrorKind, Read},
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+    sync::atomic::{AtomicBool, Ordering},
+};
+
+use parking_lot::Mutex;
+
+/// The size to which a new ledger is padded, in bytes, so that it can be overwritten on a full disk.
+const RESERVED_BYTES: usize = 16 << 10;
+/// The size of one read of a file whose checksum is computed, in bytes.
+const CHUNK_BYTES: u64 = 256 << 10;
+
+/// The expected start of a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileChecksum {
+    /// The file's path.
+    pub path: PathBuf,
+    /// How many bytes the checksum covers. The file may be longer.
+    pub bytes: u64,
+    /// The CRC-32C (Castagnoli) of these bytes.
+    pub crc32c: u32,
+}
+
+impl FileChecksum {
+    /// Reads the file, and returns its defect if it is missing, too short, unreadable or has another checksum. `pace`
+    /// gets the number of bytes after each read, and may wait.
+    ///
+    /// Fails on errors that say nothing about the file, such as a lack of file descriptors.
+    pub fn defect(&self, pace: &mut dyn FnMut(u64)) -> io::Result<Option<String>> {
+        let defect = match File::open(&self.path).and_then(|file| extend_checksum(0, &file, 0..self.bytes, pace)) {
+            Ok(crc32c) if crc32c == self.crc32c => return Ok(None),
+            Ok(crc32c) => format!("has the checksum {crc32c:08x}, not {:08x}", self.crc32c),
+            Err(error) if error.kind() == ErrorKind::NotFound => "is missing".into(),
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => format!("has fewer than {} bytes", self.bytes),
+            Err(error) if error.raw_os_error() == Some(libc::EIO) => format!("cannot be read: {error}"),
+            Err(error) => return Err(error),
+        };
+        Ok(Some(format!("{} {defect}", self.path.display())))
+    }
+}
+
+/// Continues the checksum `crc32c` over a range of a file's bytes.
+fn extend_checksum(
+    mut crc32c: u32,
+    file: &File,
+    range: std::ops::Range<u64>,
+    pace: &mut dyn FnMut(u64),
+) -> io::Result<u32> {
+    let mut buffer = vec![0; (range.end - range.start).min(CHUNK_BYTES) as usize];
+    for offset in range.clone().step_by(CHUNK_BYTES as usize) {
+        let chunk = &mut buffer[..(range.end - offset).min(CHUNK_BYTES) as usize];
+        file.read_exact_at(chunk, offset)?;
+        crc32c = crc32c::crc32c_append(crc32c, chunk);
+        pace(chunk.len() as u64);
+    }
+    Ok(crc32c)
+}
+
+#[derive(Debug, Default, PartialEq)]
+struct Contents {
+    state_syncs: u64,
+    /// The synced length and checksum of each file, by its path below the ledger's directory.
+    files: BTreeMap<String, (u64, u32)>,
+}
+
+impl Contents {
+    fn encode(&self) -> String {
+        let mut text = format!("state-syncs {}\n", self.state_syncs);
+        for (name, (bytes, crc32c)) in &self.files {
+            writeln!(text, "{name} {bytes} {crc32c:08x}").expect("a string grows");
+        }
+        let checksum = crc32c::crc32c(text.as_bytes());
+        writeln!(text, "crc32c {checksum:08x}").expect("a string grows");
+        text
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Contents> {
+        let text = String::from_utf8_lossy(bytes);
+        let (body, rest) = text.split_once("crc32c ")?;
+        if u32::from_str_radix(rest.get(..8)?, 16).ok()? != crc32c::crc32c(body.as_bytes()) {
+            return None;
+        }
+        let mut lines = body.lines();
+        let state_syncs = lines.next()?.strip_prefix("state-syncs ")?.parse().ok()?;
+        let file = |line: &str| {
+            let mut words = line.split(' ');
+            let (name, bytes, crc32c) = (words.next()?, words.next()?, words.next()?);
+            Some((name.to_string(), (bytes.parse().ok()?, u32::from_str_radix(crc32c, 16).ok()?)))
+        };
+        Some(Contents { state_syncs, files: lines.map(file).collect::<Option<_>>()? })
+    }
+}
+
+/// The open sync ledger of a data directory. Both engines write to it.
+#[derive(Debug)]
+pub struct SyncLedger {
+    directory: PathBuf,
+    file: File,
+    contents: Mutex<Contents>,
+    is_dirty: AtomicBool,
+}
+
+impl SyncLedger {
+    /// Opens or creates the ledger at `path`. The engines' directories must be beside it.
+    ///
+    /// A damaged ledger is logged and begun anew, because it holds no data: the engines enter their files again.
+    pub fn open(path: &Path) -> io::Result<SyncLedger> {
+        let mut file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes)?;
+        let contents = Contents::decode(&bytes);
+        if contents.is_none() && !bytes.is_empty() {
+            tracing::error!(path = %path.display(), "the sync ledger is damaged and begins anew");
+        }
+        file.write_all_at(&vec![b'\n'; RESERVED_BYTES.saturating_sub(bytes.len())], bytes.len() as u64)?;
+        let directory = path.parent().unwrap_or(Path::new("")).to_path_buf();
+        let ledger =
+            SyncLedger { directory, file, contents: contents.unwrap_or_default().into(), is_dirty: true.into() };
+        ledger.change(|_| {})?;
+        ledger.sync()?;
+        Ok(ledger)
+    }
+
+    /// Makes the ledger durable, if it has changed.
+    pub fn sync(&self) -> io::Result<()> {
+        if self.is_dirty.swap(false, Ordering::AcqRel) { self.file.sync_data() } else { Ok(()) }
+    }
+
+    /// Returns the synced part of every file in the ledger.
+    pub fn files(&self) -> Vec<FileChecksum> {
+        let checksum = |(name, &(bytes, crc32c))| FileChecksum { path: self.directory.join(name), bytes, crc32c };
+        self.contents.lock().files.iter().map(checksum).collect()
+    }
+
+    /// Returns the synced part of every file in `directory`.
+    pub(crate) fn files_in(&self, directory: &Path) -> Vec<FileChecksum> {
+        self.files().into_iter().filter(|file| file.path.starts_with(directory)).collect()
+    }
+
+    /// Returns how many bytes of a file were synced; 0 for an unknown file.
+    pub(crate) fn synced_bytes(&self, path: &Path) -> u64 {
+        self.entry(path).0
+    }
+
+    /// Records that the first `bytes` of `file` are synced. The caller must not record one file concurrently.
+    pub(crate) fn record(&self, path: &Path, file: &File, bytes: u64) -> io::Result<()> {
+        let (known_bytes, crc32c) = self.entry(path);
+        if bytes <= known_bytes {
+            return Ok(());
+        }
+        let crc32c = extend_checksum(crc32c, file, known_bytes..bytes, &mut |_| {})?;
+        self.change(|contents| {
+            contents.files.insert(self.name(path), (bytes, crc32c));
+        })
+    }
+
+    /// Durably removes a file from the ledger. Call it before the file is deleted or renamed.
+    pub(crate) fn forget(&self, path: &Path) -> io::Result<()> {
+        self.change(|contents| {
+            contents.files.remove(&self.name(path));
+        })?;
+        self.file.sync_data()
+    }
+
+    /// Returns the number of the state engine's last sync.
+    pub(crate) fn state_syncs(&self) -> u64 {
+        self.contents.lock().state_syncs
+    }
+
+    /// Records the number of the state engine's last sync.
+    pub(crate) fn set_state_syncs(&self, number: u64) -> io::Result<()> {
+        self.change(|contents| contents.state_syncs = number)
+    }
+
+    fn name(&self, path: &Path) -> String {
+        path.strip_prefix(&self.directory).unwrap_or(path).to_string_lossy().into_owned()
+    }
+
+    fn entry(&self, path: &Path) -> (u64, u32) {
+        self.contents.lock().files.get(&self.name(path)).copied().unwrap_or_default()
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Contents)) -> io::Result<()> {
+        let mut contents = self.contents.lock();
+        change(&mut contents);
+        self.file.write_all_at(contents.encode().as_bytes(), 0)?;
+        self.is_dirty.store(true, Ordering::Release);
+        Ok(())
+    }
+}
+
+/// Makes the names in the directory of `path` durable.
+pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
+    File::open(path.parent().unwrap_or(path))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_flipped_bit_is_noticed() {
+        let files = [("log/1.raftlog".to_string(), (4711, 0xdead_beef))].into();
+        let contents = Contents { state_syncs: 7, files };
+        let text = contents.encode().into_bytes();
+        assert_eq!(Contents::decode(&[&text[..], b"left over"].concat()).as_ref(), Some(&contents));
+        for bit in 0..text.len() * 8 {
+            let mut damaged = text.clone();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            assert!(Contents::decode(&damaged).is_none_or(|decoded| decoded == contents), "bit {bit}");
+        }
+    }
+
+    #[test]
+    fn the_checksum_covers_the_synced_part_of_a_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, ledger_path) = (directory.path().join("data"), directory.path().join("SYNCED"));
+        std::fs::write(&path, b"first second unsynced").unwrap();
+        let ledger = SyncLedger::open(&ledger_path).unwrap();
+        [6, 13].into_iter().for_each(|bytes| ledger.record(&path, &File::open(&path).unwrap(), bytes).unwrap());
+        let expected = SyncLedger::open(&ledger_path).unwrap().files().pop().unwrap();
+        let defect = |contents: &[u8]| {
+            std::fs::write(&path, contents).unwrap();
+            expected.defect(&mut |_| {}).unwrap()
+        };
+        assert_eq!(defect(b"first second torn"), None);
+        assert!(defect(b"first sekond unsynced").unwrap().contains("checksum"));
+        assert!(defect(b"first ").unwrap().contains("fewer than 13 bytes"));
+        std::fs::remove_file(&path).unwrap();
+        assert!(expected.defect(&mut |_| {}).unwrap().unwrap().contains("missing"));
+    }
+}

@@ -1,0 +1,154 @@
+//! Finds the damage that RocksDB's own recovery accepts without an error.
+//!
+//! - RocksDB ignores a MANIFEST's last records if they look torn, and with them the SST files that they add. Without
+//!   the file CURRENT it creates an empty database. So the [`SyncLedger`] has the manifest's name and checksum.
+//! - It replays its write-ahead log only up to the first bad record. So each sync writes its number to the database and
+//!   to the ledger, and the two are compared after recovery.
+//! - It verifies a block only when it reads it. So it records a checksum of each whole SST file, for the scrubber.
+
+use std::{
+    ffi::CStr,
+    fs::{self, File},
+    io::{self, ErrorKind},
+    path::{Path, PathBuf},
+    ptr,
+    sync::Arc,
+};
+
+use librocksdb_sys as ffi;
+use parking_lot::Mutex;
+use rocksdb::{AsRawPtr, DB};
+
+use super::{family, file_error, io};
+use crate::{
+    engine::{
+        Cf, EngineError,
+        ledger::{FileChecksum, SyncLedger, sync_parent},
+    },
+    keys,
+};
+
+/// Enters the state engine's syncs in the ledger.
+pub(super) struct StateLedger {
+    ledger: Arc<SyncLedger>,
+    /// The number of the last sync. The lock also lets only one thread at a time record the manifest.
+    syncs: Mutex<u64>,
+}
+
+/// Returns the path of the manifest that the file CURRENT names; `None` if either is missing.
+fn current_manifest(directory: &Path) -> io::Result<Option<PathBuf>> {
+    match fs::read(directory.join("CURRENT")) {
+        Ok(name) => Ok(Some(directory.join(String::from_utf8_lossy(&name).trim_end())).filter(|path| path.is_file())),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+fn manifest_number(path: &Path) -> Option<u64> {
+    path.file_name()?.to_str()?.strip_prefix("MANIFEST-")?.parse().ok()
+}
+
+/// Fails with `Corrupt` if the manifest in `directory` lacks something that was synced. Call it before the database is
+/// opened, because RocksDB then deletes the files that its manifest does not name.
+pub(super) fn check_manifest(ledger: &SyncLedger, directory: &Path) -> Result<(), EngineError> {
+    let newest = ledger.files_in(directory).into_iter().max_by_key(|file| manifest_number(&file.path));
+    let Some(expected) = newest else { return Ok(()) };
+    let defect = match current_manifest(directory).map_err(|e| file_error(directory, &e))? {
+        Some(path) if path == expected.path => expected.defect(&mut |_| {}).map_err(|e| file_error(&path, &e))?,
+        // RocksDB has begun a new manifest since the last sync.
+        Some(path) if manifest_number(&path) > manifest_number(&expected.path) => None,
+        _ => Some(format!("{} is missing, or the file CURRENT does not name it", expected.path.display())),
+    };
+    defect.map_or(Ok(()), |defect| Err(EngineError::Corrupt(defect)))
+}
+
+impl StateLedger {
+    /// Fails with `Corrupt` if the recovered database lacks a sync that the ledger has.
+    pub(super) fn open(db: &DB, ledger: Arc<SyncLedger>) -> Result<StateLedger, EngineError> {
+        let value = db.get_cf(family(db, Cf::Meta)?, keys::SYNC_NUMBER_KEY).map_err(io)?;
+        let syncs = value.and_then(|value| value.try_into().ok()).map_or(0, u64::from_be_bytes);
+        if syncs < ledger.state_syncs() {
+            return Err(EngineError::Corrupt(format!(
+                "the write-ahead log in {} ends after sync {syncs} of {}",
+                db.path().display(),
+                ledger.state_syncs()
+            )));
+        }
+        let state_ledger = StateLedger { ledger, syncs: Mutex::new(syncs) };
+        state_ledger.record_manifest(db)?;
+        Ok(state_ledger)
+    }
+
+    /// Syncs the write-ahead log, and enters that in the ledger.
+    pub(super) fn sync(&self, db: &DB) -> Result<(), EngineError> {
+        let mut syncs = self.syncs.lock();
+        *syncs += 1;
+        db.put_cf(family(db, Cf::Meta)?, keys::SYNC_NUMBER_KEY, syncs.to_be_bytes()).map_err(io)?;
+        db.flush_wal(true).map_err(io)?;
+        self.ledger.set_state_syncs(*syncs).map_err(|e| file_error(db.path(), &e))?;
+        drop(syncs);
+        self.record_manifest(db)
+    }
+
+    /// Syncs the manifest, and enters it in the ledger instead of an earlier one.
+    pub(super) fn record_manifest(&self, db: &DB) -> Result<(), EngineError> {
+        let _only_recorder = self.syncs.lock();
+        let record = || {
+            let Some(path) = current_manifest(db.path())? else { return Ok(()) };
+            let file = File::open(&path)?;
+            let (bytes, known_bytes) = (file.metadata()?.len(), self.ledger.synced_bytes(&path));
+            if known_bytes == 0 {
+                sync_parent(&path)?;
+            }
+            if bytes > known_bytes {
+                file.sync_data()?;
+                self.ledger.record(&path, &file, bytes)?;
+            }
+            let mut earlier = self.ledger.files_in(db.path()).into_iter().filter(|file| file.path != path);
+            earlier.try_for_each(|file| self.ledger.forget(&file.path))
+        };
+        match record() {
+            // RocksDB has just replaced the manifest. The next call records the new one.
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            outcome => outcome.map_err(|e| file_error(db.path(), &e)),
+        }
+    }
+}
+
+/// Returns the checksums that RocksDB has recorded for its SST files. Files that release 0.1 wrote have none.
+///
+/// The crate `rocksdb` does not wrap this part of the C API.
+#[allow(unsafe_code)]
+pub(super) fn table_checksums(db: &DB) -> Result<Vec<FileChecksum>, EngineError> {
+    // SAFETY: `db` is open during the calls. Each object is destroyed once, after its last use. The indexes are below
+    // the count, and the strings live as long as `files`.
+    unsafe {
+        let (options, mut error) = (ffi::rocksdb_livefiles_storage_info_options_create(), ptr::null_mut());
+        ffi::rocksdb_livefiles_storage_info_options_set_include_checksum_info(options, 1);
+        // The default would flush the memtables.
+        ffi::rocksdb_livefiles_storage_info_options_set_wal_size_for_flush(options, u64::MAX);
+        let files = ffi::rocksdb_get_livefiles_storage_info(db.as_raw_ptr(), options, &raw mut error);
+        ffi::rocksdb_livefiles_storage_info_options_destroy(options);
+        if !error.is_null() {
+            let reason = CStr::from_ptr(error).to_string_lossy().into_owned();
+            ffi::rocksdb_free(error.cast());
+            return Err(EngineError::Io(reason));
+        }
+        let checksum = |at| {
+            let function = CStr::from_ptr(ffi::rocksdb_livefiles_storage_info_file_checksum_func_name(files, at));
+            (function == c"FileChecksumCrc32c").then(|| {
+                let name = CStr::from_ptr(ffi::rocksdb_livefiles_storage_info_relative_filename(files, at));
+                // This function's checksum is four raw bytes. It is no C string, because any of them may be zero.
+                let crc32c = ffi::rocksdb_livefiles_storage_info_file_checksum(files, at).cast::<[u8; 4]>().read();
+                FileChecksum {
+                    path: db.path().join(&*name.to_string_lossy()),
+                    bytes: ffi::rocksdb_livefiles_storage_info_size(files, at),
+                    crc32c: u32::from_be_bytes(crc32c),
+                }
+            })
+        };
+        let checksums = (0..ffi::rocksdb_livefiles_storage_info_count(files)).filter_map(checksum).collect();
+        ffi::rocksdb_livefiles_storage_info_destroy(files);
+        Ok(checksums)
+    }
+}

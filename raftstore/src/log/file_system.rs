@@ -1,0 +1,182 @@
+//! The files below raft-engine. Each sync is entered in the [`SyncLedger`], and recovery may not cut what was synced.
+
+use std::{
+    fs::{self, File, OpenOptions},
+    io::{self, ErrorKind, Read, Seek, SeekFrom, Write},
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
+use rustix::{fs::FallocateFlags, io::Errno};
+
+use crate::engine::ledger::{SyncLedger, sync_parent};
+
+/// raft-engine's access to its files. Without a ledger it is plain file I/O.
+pub(super) struct LogFileSystem(pub(super) Option<Arc<SyncLedger>>);
+
+/// An open file of the log.
+pub(super) struct LogFile {
+    path: PathBuf,
+    file: File,
+    /// The end of the last write. The file may be longer, because it is preallocated or recycled.
+    write_end: AtomicU64,
+    ledger: Option<Arc<SyncLedger>>,
+}
+
+/// A position in a [`LogFile`], from which raft-engine reads or writes.
+pub(super) struct LogCursor {
+    file: Arc<LogFile>,
+    offset: u64,
+}
+
+impl LogFileSystem {
+    fn open_with(&self, path: &Path, options: &mut OpenOptions) -> io::Result<LogFile> {
+        let file = options.read(true).open(path)?;
+        Ok(LogFile { path: path.into(), file, write_end: AtomicU64::new(0), ledger: self.0.clone() })
+    }
+
+    fn forget(&self, path: &Path) -> io::Result<()> {
+        self.0.as_ref().map_or(Ok(()), |ledger| ledger.forget(path))
+    }
+}
+
+impl FileSystem for LogFileSystem {
+    type Handle = LogFile;
+    type Reader = LogCursor;
+    type Writer = LogCursor;
+
+    // `create` and `rename` sync the directory, because the ledger must not name a file that a power loss can undo.
+    fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<LogFile> {
+        let file = self.open_with(path.as_ref(), OpenOptions::new().write(true).create(true).truncate(false))?;
+        sync_parent(path.as_ref()).map(|()| file)
+    }
+
+    fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> io::Result<()> {
+        self.forget(from.as_ref())?;
+        fs::rename(from, to.as_ref())?;
+        sync_parent(to.as_ref())
+    }
+
+    fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<LogFile> {
+        self.open_with(path.as_ref(), OpenOptions::new().write(permission == Permission::ReadWrite))
+    }
+
+    fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
+        self.forget(path.as_ref())?;
+        fs::remove_file(path)
+    }
+
+    fn new_reader(&self, file: Arc<LogFile>) -> io::Result<LogCursor> {
+        Ok(LogCursor { file, offset: 0 })
+    }
+
+    fn new_writer(&self, file: Arc<LogFile>) -> io::Result<LogCursor> {
+        Ok(LogCursor { file, offset: 0 })
+    }
+}
+
+impl Handle for LogFile {
+    /// Recovery calls this at the first bad record. Fails with `InvalidData`, and leaves the file alone, if that record
+    /// was synced.
+    fn truncate(&self, offset: usize) -> io::Result<()> {
+        let (offset, path) = (offset as u64, self.path.display());
+        let synced = self.ledger.as_ref().map_or(0, |ledger| ledger.synced_bytes(&self.path));
+        if offset < synced {
+            let defect = format!("{path} has a bad record at byte {offset}, but {synced} bytes were synced");
+            return Err(io::Error::new(ErrorKind::InvalidData, defect));
+        }
+        self.write_end.fetch_min(offset, Ordering::AcqRel);
+        self.file.set_len(offset)
+    }
+
+    fn file_size(&self) -> io::Result<usize> {
+        Ok(self.file.metadata()?.len() as usize)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let end = self.write_end.load(Ordering::Acquire);
+        self.file.sync_data()?;
+        self.ledger.as_ref().map_or(Ok(()), |ledger| ledger.record(&self.path, &self.file, end))
+    }
+}
+
+impl Read for LogCursor {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let bytes = self.file.file.read_at(buffer, self.offset)?;
+        self.offset += bytes as u64;
+        Ok(bytes)
+    }
+}
+
+impl Write for LogCursor {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file.file.write_all_at(bytes, self.offset)?;
+        self.offset += bytes.len() as u64;
+        self.file.write_end.store(self.offset, Ordering::Release);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Seek for LogCursor {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        let offset = match to {
+            SeekFrom::Start(offset) => Some(offset),
+            SeekFrom::Current(by) => self.offset.checked_add_signed(by),
+            SeekFrom::End(by) => self.file.file.metadata()?.len().checked_add_signed(by),
+        };
+        self.offset = offset.ok_or(ErrorKind::InvalidInput)?;
+        Ok(self.offset)
+    }
+}
+
+impl WriteExt for LogCursor {
+    fn truncate(&mut self, offset: usize) -> io::Result<()> {
+        self.file.truncate(offset)?;
+        self.offset = offset as u64;
+        Ok(())
+    }
+
+    fn allocate(&mut self, offset: usize, bytes: usize) -> io::Result<()> {
+        match rustix::fs::fallocate(&self.file.file, FallocateFlags::empty(), offset as u64, bytes as u64) {
+            Err(Errno::OPNOTSUPP) => Ok(()),
+            outcome => Ok(outcome?),
+        }
+    }
+}
+
+/// Returns the defect of the first file in `directory` that is missing or shorter than its synced length.
+pub(super) fn missing_part(ledger: &SyncLedger, directory: &Path) -> io::Result<Option<String>> {
+    for expected in ledger.files_in(directory) {
+        let path = expected.path.display();
+        match fs::metadata(&expected.path).map(|metadata| metadata.len()) {
+            Ok(bytes) if bytes >= expected.bytes => {}
+            Ok(bytes) => return Ok(Some(format!("{path} has {bytes} bytes, but {} were synced", expected.bytes))),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Some(format!("{path} is missing"))),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(None)
+}
+
+/// Syncs the files that recovery has left in `directory`, and enters them in the ledger. The store may now acknowledge
+/// their records, even those that were not synced before the restart.
+pub(super) fn record_recovered_files(ledger: &SyncLedger, directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "raftlog" || extension == "rewrite") {
+            let file = File::open(&path)?;
+            file.sync_data()?;
+            ledger.record(&path, &file, file.metadata()?.len())?;
+        }
+    }
+    Ok(())
+}

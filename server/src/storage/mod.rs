@@ -1,0 +1,238 @@
+//! A node's files: opens the engines, watches them for damage, and restarts the process to replace a damaged store.
+//!
+//! ```text
+//!   bad checksum ─► the store serves on, without leaders ─► PD allows it ─┐
+//!        └─ a write fails ─► restart without compactions ─► fails again ──┼─► restart with an empty store
+//!   lost synced writes ───────────────────────────────────────────────────┘
+//! ```
+//!
+//! A store that no other can replace keeps its files. It serves on after a bad checksum, and otherwise ends with exit
+//! code 74. `docs/faults.md` describes this for operators, and [`node::replacement`] has the cluster's side.
+
+mod scrubber;
+
+use std::{
+    os::unix::process::CommandExt,
+    path::Path,
+    process::Command,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use anyhow::Context;
+use kv::Clock;
+use node::{Node, StartError, identity::Identity, replacement};
+use platform::{
+    clock::SystemClock,
+    data_dir::{DataDir, quarantine},
+};
+use proto::{version::Feature, wire::StoreIdentity};
+use raftstore::{
+    BootError,
+    damage::{Damage, DamageSlot, Severity},
+    engine::{EngineError, Integrity, ledger::SyncLedger, rocks::RocksEngine},
+    log::FileLog,
+};
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use crate::{config::NodeSettings, process::Server};
+pub use scrubber::Scrubber;
+
+/// The exit code after a disk failure, when acknowledged data may be missing: EX_IOERR of sysexits.
+const DISK_FAILED: i32 = 74;
+/// The environment variable in which a process tells its restarted self of a bad checksum.
+const KNOWN_DAMAGE: &str = "FLAREDB_BAD_CHECKSUM";
+/// How often the node looks for damage that makes it restart.
+const DAMAGE_POLL: Duration = Duration::from_millis(200);
+/// How often the sync ledger and the copy of the store's identity are made durable.
+const UPKEEP_EVERY: Duration = Duration::from_secs(1);
+
+/// The locked data directory and its open engines.
+pub struct Storage {
+    /// The data directory.
+    pub data_dir: Arc<DataDir>,
+    /// The state engine.
+    pub engine: Arc<RocksEngine>,
+    /// The Raft log.
+    pub log: Arc<FileLog>,
+    /// The damage that this process has found.
+    pub damage: Arc<DamageSlot>,
+    /// Verifies the files in the background.
+    pub scrubber: Scrubber,
+    ledger: Arc<SyncLedger>,
+    /// Set to the reason when the store's threads have stopped at damage.
+    failure: watch::Sender<Option<String>>,
+}
+
+/// Why a process must start again.
+#[derive(Debug)]
+pub enum Restart {
+    /// A write has failed at a bad checksum. The store can go on if it runs no compactions.
+    WithoutCompactions(String),
+    /// The store must be replaced by an empty one.
+    WithEmptyStore(String),
+}
+
+impl Storage {
+    /// Opens the engines in a locked data directory. [`Restart::after`] tells whether an error means damage.
+    pub fn open(data_dir: Arc<DataDir>, settings: &NodeSettings) -> anyhow::Result<Storage> {
+        data_dir.quarantine_if_marked()?;
+        // Until the upgrade is finalized, release 0.1 may have run here. It deletes files without telling the ledger.
+        if data_dir.version()?.is_some_and(|version| !version.targets(Feature::SyncLedger)) {
+            data_dir.remove_sync_ledger()?;
+        }
+        let path = data_dir.sync_ledger();
+        let ledger = Arc::new(SyncLedger::open(&path).with_context(|| format!("{} cannot be opened", path.display()))?);
+        let damage = Arc::<DamageSlot>::default();
+        if let Ok(reason) = std::env::var(KNOWN_DAMAGE) {
+            damage.report(Severity::BadChecksum, &reason);
+        }
+        let integrity = Integrity { ledger: Some(ledger.clone()), damage: damage.clone() };
+        let open = || {
+            let engine =
+                Arc::new(RocksEngine::open_checked(&data_dir.state(), settings.memory.rocks(), integrity.clone())?);
+            let log = Arc::new(FileLog::open_checked(&data_dir.log(), integrity)?);
+            restore_identity(&data_dir, &engine)?;
+            Ok::<_, BootError>((engine, log))
+        };
+        let (engine, log) = open().map_err(StartError::Boot)?;
+        let scrubber = Scrubber::start(&engine, ledger.clone(), damage.clone(), settings.scrub_rate)
+            .context("starting the scrubber's thread")?;
+        Ok(Storage { data_dir, engine, log, damage, scrubber, ledger, failure: watch::Sender::new(None) })
+    }
+
+    /// Returns the callback for a failure of the store's threads. It ends the process at once, unless damage is known.
+    pub fn failure_callback(&self) -> Arc<dyn Fn(String) + Send + Sync> {
+        let (damage, failure) = (self.damage.clone(), self.failure.clone());
+        Arc::new(move |reason| {
+            if !damage.is_set() {
+                exit_for_disk(&reason);
+            }
+            failure.send_replace(Some(reason));
+        })
+    }
+
+    /// Completes when damage makes the process restart. The flag tells whether the node may drain first.
+    pub async fn restart_needed(&self) -> (Restart, bool) {
+        loop {
+            let has_failed = self.failure.borrow().is_some();
+            if let Some(Damage { severity, reason }) = self.damage.get() {
+                let has_compactions = std::env::var_os(KNOWN_DAMAGE).is_none();
+                match severity {
+                    Severity::BadChecksum if !has_failed => {}
+                    Severity::BadChecksum if has_compactions => return (Restart::WithoutCompactions(reason), false),
+                    _ => return (Restart::WithEmptyStore(reason), severity == Severity::Replaceable && !has_failed),
+                }
+            }
+            SystemClock.sleep(DAMAGE_POLL).await;
+        }
+    }
+
+    /// Brings the copy of the store's identity up to date. `last` is what the previous call has written.
+    fn copy_identity(&self, node: &Node, last: &mut Option<StoreIdentity>) -> anyhow::Result<()> {
+        // A damaged store may fail to read its identity, and then needs the last copy.
+        if let Ok(Some(identity)) = node.identity()
+            && last.as_ref() != Some(&identity)
+        {
+            self.data_dir.write_identity(&identity)?;
+            *last = Some(identity);
+        }
+        Ok(())
+    }
+}
+
+/// Gives an empty store the identity that its damaged predecessor has left. Fails if the store should not be empty.
+fn restore_identity(data_dir: &DataDir, engine: &Arc<RocksEngine>) -> Result<(), EngineError> {
+    let Some(copy) = quarantine::read_identity(data_dir.path()) else { return Ok(()) };
+    if copy.store_id == 0 {
+        tracing::warn!(
+            predecessors = ?copy.predecessors,
+            "this node replaces a damaged store: it waits until the other nodes have a quorum"
+        );
+    }
+    match (Identity::look(engine.clone())?, copy.store_id) {
+        (Some(_), _) => Ok(()),
+        (None, 0) => Identity::create_successor(&**engine, Uuid::new_v4().into_bytes(), &copy),
+        (None, store) => Err(EngineError::Corrupt(format!("the state of store {store} is missing"))),
+    }
+}
+
+/// Keeps the ledger and the copy of the identity durable, and deletes the files of replaced stores. Runs until the
+/// server is dropped.
+pub async fn keep_up(server: Weak<Server>) {
+    let mut identity = None;
+    loop {
+        let Some(server) = server.upgrade() else { return };
+        let may_delete = may_delete_quarantine(&server).await;
+        let round = tokio::task::spawn_blocking(move || {
+            let Server { storage, node, .. } = &*server;
+            let outcome = storage.ledger.sync().context("the sync ledger cannot be synced").and_then(|()| {
+                storage.copy_identity(node, &mut identity)?;
+                if may_delete { storage.data_dir.delete_quarantined_stores() } else { Ok(()) }
+            });
+            if let Err(error) = outcome {
+                tracing::error!(error = format!("{error:#}"), "the data directory cannot be kept up");
+            }
+            identity
+        });
+        let Ok(written) = round.await else { return };
+        identity = written;
+        SystemClock.sleep(UPKEEP_EVERY).await;
+    }
+}
+
+/// Returns whether the files of damaged stores can go: their replicas are rebuilt, or the rebuild needs the space and
+/// every region works without them.
+async fn may_delete_quarantine(server: &Server) -> bool {
+    if server.storage.data_dir.quarantined_stores().is_empty() {
+        return false;
+    }
+    let disk = server.node.disk_space();
+    let lacks_space = pd::scheduling_view::is_full((disk.capacity_bytes, disk.available_bytes))
+        || server.node.store_handle().disk_room() != proto::wire::DiskRoom::Enough;
+    !server.node.is_rebuilding() || (lacks_space && server.cluster_status().await.is_ok_and(|status| status.ready))
+}
+
+impl Restart {
+    /// Returns the restart that a failed start calls for; `None` if the error is no damage.
+    pub fn after(error: &anyhow::Error) -> Option<Restart> {
+        let error = error.downcast_ref::<StartError>().filter(|error| error.is_damage())?;
+        tracing::error!(severity = ?Severity::LostWrites, reason = %error, "A FILE OF THE STORE IS DAMAGED");
+        Some(Restart::WithEmptyStore(error.to_string()))
+    }
+
+    /// Replaces this process by a new one with the same arguments and process id. Exits with code 74 instead if the
+    /// store cannot be replaced. Call it on the main thread, whose scheduling priority the new process inherits.
+    pub fn execute(self, data_dir: &Path) -> ! {
+        let mut arguments = std::env::args_os();
+        // If an upgrade has replaced the binary's file, only the link in /proc still leads to the running one.
+        let binary = std::env::current_exe().ok().filter(|path| path.exists());
+        let mut command = Command::new(binary.unwrap_or_else(|| "/proc/self/exe".into()));
+        command.arg0(arguments.next().unwrap_or_default()).args(arguments).env_remove(KNOWN_DAMAGE);
+        match self {
+            Restart::WithoutCompactions(reason) => {
+                tracing::warn!(reason, "the process restarts without compactions");
+                command.env(KNOWN_DAMAGE, reason);
+            }
+            Restart::WithEmptyStore(reason) => {
+                if !quarantine::read_identity(data_dir).is_some_and(|identity| replacement::can_be_replaced(&identity))
+                {
+                    let advice = "No other nodes can rebuild it, so its files stay: see docs/faults.md";
+                    exit_for_disk(&format!("{reason}. {advice}"));
+                }
+                if let Err(error) = quarantine::mark_damaged(data_dir, &reason) {
+                    exit_for_disk(&format!("{reason}; {error:#}"));
+                }
+                tracing::warn!(reason, "the process restarts with an empty store");
+            }
+        }
+        exit_for_disk(&format!("the process cannot restart: {}", command.exec()))
+    }
+}
+
+fn exit_for_disk(reason: &str) -> ! {
+    tracing::error!(reason, "the store can't go on, the process ends");
+    eprintln!("flaredb: the store can't go on: {reason}");
+    std::process::exit(DISK_FAILED);
+}

@@ -1,0 +1,114 @@
+//! The scrubber: a thread that reads the store's files at a limited rate, and compares them with their checksums.
+//!
+//! It covers the SST files, the manifest and the Raft log. It reads the files themselves, so the block cache hides no
+//! damage from it.
+
+use std::{
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering},
+        mpsc::{self, Receiver, RecvTimeoutError, Sender},
+    },
+    time::Duration,
+};
+
+use raftstore::{
+    damage::{DamageSlot, Severity},
+    engine::{
+        ledger::{FileChecksum, SyncLedger},
+        rocks::RocksEngine,
+    },
+};
+
+/// The pause before the first pass, which leaves the disk to the node's start.
+const FIRST_PAUSE: Duration = Duration::from_secs(5);
+/// The pause between two passes, so that a small store is not read all the time.
+const PAUSE: Duration = Duration::from_secs(30);
+
+/// What the scrubber has done since the node started.
+#[derive(Debug, Default)]
+pub struct ScrubCounts {
+    /// The bytes that were read.
+    pub bytes: AtomicU64,
+    /// The finished passes over all files.
+    pub passes: AtomicU64,
+}
+
+/// Owns the scrubber's thread, which ends soon after this is dropped.
+pub struct Scrubber {
+    /// The scrubber's counters.
+    pub counts: Arc<ScrubCounts>,
+    _stop: Sender<()>,
+}
+
+struct ScrubThread {
+    engine: Weak<RocksEngine>,
+    ledger: Arc<SyncLedger>,
+    damage: Arc<DamageSlot>,
+    bytes_per_second: u64,
+    counts: Arc<ScrubCounts>,
+    stop: Receiver<()>,
+}
+
+impl Scrubber {
+    /// Starts the thread. With a `bytes_per_second` of 0 there is none.
+    pub(super) fn start(
+        engine: &Arc<RocksEngine>,
+        ledger: Arc<SyncLedger>,
+        damage: Arc<DamageSlot>,
+        bytes_per_second: u64,
+    ) -> std::io::Result<Scrubber> {
+        let ((stop_sender, stop), counts) = (mpsc::channel(), Arc::<ScrubCounts>::default());
+        if bytes_per_second > 0 {
+            let engine = Arc::downgrade(engine);
+            let thread = ScrubThread { engine, ledger, damage, bytes_per_second, counts: counts.clone(), stop };
+            std::thread::Builder::new().name("store-scrub".into()).spawn(move || thread.run())?;
+        }
+        Ok(Scrubber { counts, _stop: stop_sender })
+    }
+}
+
+impl ScrubThread {
+    fn run(self) {
+        let mut pause = FIRST_PAUSE;
+        while self.wait(pause) && !self.damage.is_set() {
+            pause = PAUSE;
+            match self.pass() {
+                Ok(Some(defect)) => self.damage.report(Severity::BadChecksum, &defect),
+                Ok(None) => drop(self.counts.passes.fetch_add(1, Ordering::Relaxed)),
+                Err(error) => tracing::warn!(%error, "the scrubber's pass ends early"),
+            }
+        }
+    }
+
+    /// Waits for `time`. Returns `false` at once if the node has stopped.
+    fn wait(&self, time: Duration) -> bool {
+        self.stop.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
+    }
+
+    /// Verifies each file that exists now, and returns the first defect.
+    fn pass(&self) -> anyhow::Result<Option<String>> {
+        let mut pace = |bytes: u64| {
+            self.counts.bytes.fetch_add(bytes, Ordering::Relaxed);
+            self.wait(Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64));
+        };
+        for file in self.files()? {
+            if !self.wait(Duration::ZERO) {
+                break;
+            }
+            // A file that an engine has deleted or recycled since the pass began is no damage.
+            if let Some(defect) = file.defect(&mut pace)?
+                && self.files()?.iter().any(|live| live.path == file.path)
+            {
+                return Ok(Some(defect));
+            }
+        }
+        Ok(None)
+    }
+
+    fn files(&self) -> anyhow::Result<Vec<FileChecksum>> {
+        let Some(engine) = self.engine.upgrade() else { return Ok(Vec::new()) };
+        let tables = engine.file_checksums()?;
+        Ok([self.ledger.files(), tables].concat())
+    }
+}
