@@ -48,6 +48,8 @@ pub enum Feature {
     LogicalReplication,
     /// ALTER SYSTEM for settings other than those of logging and tracing.
     SystemDefaults,
+    /// The data directory's record of synced files. A start relies on it only when no older build can have run.
+    SyncLedger,
 }
 
 impl Feature {
@@ -64,6 +66,7 @@ impl Feature {
             | Feature::RowVersions
             | Feature::MixedForeignKeys
             | Feature::SystemDefaults
+            | Feature::SyncLedger
             | Feature::LogicalReplication => 3,
         }
     }
@@ -80,6 +83,7 @@ impl Feature {
             Feature::RowTypeColumns => "a column of a row type",
             Feature::ExtendedObjects => "this kind of object",
             Feature::ExtensionTypes => "a type of this extension",
+            Feature::SyncLedger => "the sync ledger",
             Feature::RowVersions => "the system column xmin",
             Feature::MixedForeignKeys => "a foreign key between these types",
             Feature::LogicalReplication => "logical replication or a backup schedule",
