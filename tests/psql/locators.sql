@@ -43,5 +43,7 @@ DELETE FROM hashed WHERE ctid IN (SELECT ctid FROM hashed ORDER BY n LIMIT 5);
 UPDATE hashed SET n = -n WHERE n = 14;
 SELECT n FROM stored JOIN hashed ON hashed.ctid = locator ORDER BY n;
 SELECT count(*), sum(n) FROM hashed;
+-- Clients such as DuckDB read the offset as a signed number of 16 bits.
+SELECT bool_and((ctid::text::point)[1] BETWEEN 1 AND 32767) FROM (SELECT ctid FROM large UNION ALL SELECT ctid FROM hashed) own;
 SET client_min_messages = warning;
 DROP SCHEMA locators CASCADE;

@@ -1,10 +1,11 @@
 //! Locators: the values of the system column `ctid`. Pure logic, without I/O.
 //!
 //! ```text
-//!   one integer key or row id k < 2^30      number = k ‖ 16 bits of the hash          exact
-//!   the same, 2^30 ≤ k < 2^38               number = 2^46 + (k ‖ 8 bits of the hash)  exact
-//!   any other key                           number = 2^47 + nearly 47 bits of the hash
-//!   ctid = (number / 65,535, number % 65,535 + 1)
+//!   one integer key or row id k < 2^29      number = k ‖ 16 bits of the hash          exact
+//!   the same, 2^29 ≤ k < 2^37               number = 2^45 + (k ‖ 8 bits of the hash)  exact
+//!   the same, any other k                   number = 2^46 + nearly 46 bits of the hash
+//!   any other key                           number = nearly 47 bits of the hash
+//!   ctid = (number / 32,767, number % 32,767 + 1)
 //! ```
 //!
 //! The hash is SHA-256 of the row's key and stored value, so a locator identifies one version of a row. Two rows with
@@ -23,15 +24,14 @@ use super::TableCodec;
 
 /// The number of distinct `ctid` values in one exact format, a format that embeds the row's integer key. There are two
 /// such formats; see the module's documentation.
-const FORM_SIZE: u64 = 1 << 46;
-/// The number of hash bits in a `ctid` that embeds the row's integer key: 16 for a key below 2^30, and 8 for a key
-/// below 2^38. The hash tells versions of the row apart.
+const FORM_SIZE: u64 = 1 << 45;
+/// The number of hash bits in a `ctid` that embeds the row's integer key: 16 for a key below 2^29, and 8 for a key
+/// below 2^37. The hash tells versions of the row apart.
 const VERSION_BITS: [u32; 2] = [16, 8];
-/// A `ctid` whose number is below this bound embeds the row's key, so no other row can share it.
-const EXACT: u64 = 2 * FORM_SIZE;
 /// The number of offsets per block in a `ctid`, which is a pair (block, offset). Offsets start at 1: PostgreSQL never
-/// uses offset 0, and clients use it as the boundary of `ctid` range scans.
-const OFFSETS: u64 = u16::MAX as u64;
+/// uses offset 0, and clients use it as the boundary of `ctid` range scans. They end at 32,767, because clients such as
+/// DuckDB read them as signed numbers.
+const OFFSETS: u64 = i16::MAX as u64;
 
 /// A row's locator: the number behind its `ctid`, which identifies one version of the row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,6 +41,11 @@ pub struct Locator(u64);
 pub fn integer_key(table: &TableDescriptor) -> Option<PgType> {
     let [at] = table.key[..] else { return None };
     Some(table.columns[at].column_type.pg_type).filter(|pg_type| pg_type.is_integer())
+}
+
+/// Returns the number below which the locators of `table` embed their row's key.
+fn exact_end(table: &TableDescriptor) -> u64 {
+    integer_key(table).map_or(0, |_| 2 * FORM_SIZE)
 }
 
 impl Locator {
@@ -57,18 +62,20 @@ impl Locator {
         {
             return Ok(Locator(form * FORM_SIZE + (number << bits) + hash % (1 << bits)));
         }
-        Ok(Locator(EXACT + hash % (u64::from(u32::MAX) * OFFSETS - EXACT)))
+        let first = exact_end(table);
+        Ok(Locator(first + hash % (u64::from(u32::MAX) * OFFSETS - first)))
     }
 
     /// Decodes the binary form of a `tid`. Returns `None` for a value that no row can have.
     pub fn decode(tid: &[u8]) -> Option<Self> {
         let (block, offset) = (u32::from_be_bytes(*tid.first_chunk()?), u16::from_be_bytes(*tid.last_chunk()?));
-        Some(Locator(u64::from(block) * OFFSETS + u64::from(offset.checked_sub(1)?)))
+        let within = u64::from(offset.checked_sub(1)?);
+        (within < OFFSETS).then(|| Locator(u64::from(block) * OFFSETS + within))
     }
 
-    /// Whether this `ctid` embeds the row's key, so that no other row can have the same `ctid`.
-    pub fn is_exact(self) -> bool {
-        self.0 < EXACT
+    /// Whether this `ctid` embeds the row's key, so that no other row of `table` can have the same `ctid`.
+    pub fn is_exact(self, table: &TableDescriptor) -> bool {
+        self.0 < exact_end(table)
     }
 
     /// Recovers the row's storage key from this `ctid`. Returns `None` unless the table has an [`integer_key`] whose
@@ -109,14 +116,18 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_locator_survives_its_binary_form_and_names_its_key(key in prop_oneof![0..200_000_i64, 0..1_i64 << 39, any::<i64>()]) {
+        fn a_locator_survives_its_binary_form_and_names_its_key(key in prop_oneof![0..200_000_i64, 0..1_i64 << 38, any::<i64>()]) {
             let table = TableDescriptor::new(100, "t", vec![ColumnDescriptor::new(1, "k", PgType::Int8.plain())], vec![0]);
             let (codec, row) = (TableCodec::new(&table), [Datum::Int8(key)]);
             let of = |codec: &TableCodec, value| Locator::of(&table, codec, &codec.key(&row).unwrap(), &[value]).unwrap();
             let locator = of(&codec, 0);
             prop_assert!((1..9).any(|value| of(&codec, value) != locator));
-            prop_assert_eq!(Locator::decode(&pg::io::send(pg::oid::TID, &locator.value()).unwrap()), Some(locator));
-            prop_assert_eq!(locator.key(&table), (0..1 << 38).contains(&key).then(|| codec.key(&row).unwrap()));
+            let mut tid = pg::io::send(pg::oid::TID, &locator.value()).unwrap();
+            prop_assert!(i16::from_be_bytes([tid[4], tid[5]]) > 0);
+            prop_assert_eq!(Locator::decode(&tid), Some(locator));
+            tid[4] |= 0x80;
+            prop_assert_eq!(Locator::decode(&tid), None);
+            prop_assert_eq!(locator.key(&table), (0..1 << 37).contains(&key).then(|| codec.key(&row).unwrap()));
             let rewritten = TableCodec::new(&TableDescriptor { storage_id: 101, ..table.clone() });
             prop_assert_eq!(of(&rewritten, 0), locator);
         }

@@ -187,7 +187,7 @@ fn visit_locators(
         match cursor[0].step() {
             Step::Row(key, value) => {
                 let locator = Locator::of(table, &codec, key, value)?;
-                if searches == 1 && !locator.is_exact() {
+                if searches == 1 && !locator.is_exact(table) {
                     execution.state.locator_keys().insert(locator, key)?;
                 }
                 if unknown.contains(&locator) && !sink(key)? {

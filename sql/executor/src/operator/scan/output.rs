@@ -115,7 +115,7 @@ impl Output {
         if let Some(late) = &self.late {
             late.decode(key, value, &mut execution.state.registers)?;
         }
-        if let Some(locators) = self.locators.as_mut().filter(|locators| !locators.current.is_exact()) {
+        if let Some(locators) = self.locators.as_mut().filter(|locators| !locators.current.is_exact(&node.table)) {
             execution.state.locator_keys().insert(locators.current, key)?;
             let given = locators.given.get_or_insert_with(|| KeySet::new(&execution.state.spill));
             if !given.insert(&locators.current.to_bytes())? {

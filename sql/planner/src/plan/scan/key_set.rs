@@ -129,7 +129,7 @@ impl KeySet {
                 };
                 let decode = |value: &Value| Locator::decode(&pg::io::send(pg::oid::TID, value).ok()?);
                 let (exact, hashed): (Vec<_>, Vec<_>) =
-                    locators.iter().filter_map(decode).partition(|locator| locator.is_exact());
+                    locators.iter().filter_map(decode).partition(|locator| locator.is_exact(table));
                 let keys = Spans::Keys(exact.iter().filter_map(|locator| locator.key(table)).collect());
                 let exact = KeySpans::Index(None, Spans::union(vec![keys]));
                 Some(if hashed.is_empty() { exact } else { KeySpans::Or(vec![exact, KeySpans::Locators(hashed)]) })
