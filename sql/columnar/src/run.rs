@@ -13,9 +13,13 @@ use catalog::{
 };
 use datafusion::{
     execution::{SendableRecordBatchStream, TaskContext},
-    physical_plan::{ExecutionPlan, execute_stream, stream::RecordBatchReceiverStream},
+    physical_plan::{
+        ExecutionPlan, ExecutionPlanProperties,
+        coalesce_partitions::CoalescePartitionsExec,
+        stream::{RecordBatchReceiverStream, RecordBatchStreamAdapter},
+    },
 };
-use futures::{FutureExt, TryStreamExt, future::BoxFuture};
+use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture};
 use planner::plan::{ColumnarOperator, ColumnarRun};
 use table::spill::{RecordCursor, RecordStore, Reservation, SpillSpace};
 use tokio::runtime::Handle;
@@ -25,11 +29,14 @@ use crate::{
     failure::{from_datafusion, is_of_engine},
     optimizer::OptimizedPlan,
     scan::store::{from_ipc, to_ipc},
+    state::TARGET_PARTITIONS,
 };
 
 /// The maximum size of a result that is buffered on disk, in bytes. A query with a larger result falls back to the row
 /// executor, which streams it.
 const MAX_SPOOL_BYTES: u64 = 1 << 30;
+/// The number of batches that one of several partitions computes before its turn has come. Their memory is not counted.
+const READ_AHEAD_BATCHES: usize = 4;
 
 /// One execution of a DataFusion physical plan, with its task context, its threads and the buffer for its result.
 pub struct PlanRun {
@@ -45,8 +52,8 @@ pub struct PlanRun {
 }
 
 impl PlanRun {
-    /// Prepares one execution of the DataFusion plan `physical`. It will run on `threads`, one batch ahead of the
-    /// consumer.
+    /// Prepares one execution of the DataFusion plan `physical`. It will run on `threads`, a few batches ahead of
+    /// the consumer.
     pub fn new(
         logical: Arc<OptimizedPlan>,
         physical: Arc<dyn ExecutionPlan>,
@@ -59,18 +66,29 @@ impl PlanRun {
         PlanRun { logical, physical, column_types, task, threads, has_started: false, spool, stream: None }
     }
 
+    /// Starts the plan. The partitions of a plain scan are consecutive key ranges, so they are returned one after the
+    /// other, which gives the executor's order. Those of other plans are returned as their batches arrive.
     fn spawn(&self) -> SendableRecordBatchStream {
-        let mut builder = RecordBatchReceiverStream::builder(self.physical.schema(), 1);
-        let (sender, plan, task) = (builder.tx(), Arc::clone(&self.physical), Arc::clone(&self.task));
-        let forward = async move {
-            let mut batches = execute_stream(plan, task)?;
-            while let Some(batch) = batches.try_next().await?
-                && sender.send(Ok(batch)).await.is_ok()
-            {}
-            Ok(())
+        let (mut plan, task, threads) = (Arc::clone(&self.physical), Arc::clone(&self.task), self.threads.clone());
+        if plan.output_partitioning().partition_count() > 1 && !self.logical.is_plain_scan() {
+            plan = Arc::new(CoalescePartitionsExec::new(plan));
+        }
+        let (schema, count) = (plan.schema(), plan.output_partitioning().partition_count());
+        let start = move |partition| {
+            let mut builder = RecordBatchReceiverStream::builder(plan.schema(), count.min(READ_AHEAD_BATCHES));
+            let (sender, plan, task) = (builder.tx(), Arc::clone(&plan), Arc::clone(&task));
+            let forward = async move {
+                let mut batches = plan.execute(partition, task)?;
+                while let Some(batch) = batches.try_next().await?
+                    && sender.send(Ok(batch)).await.is_ok()
+                {}
+                Ok(())
+            };
+            builder.spawn_on(forward, &threads);
+            std::future::ready(builder.build())
         };
-        builder.spawn_on(forward, &self.threads);
-        builder.build()
+        let batches = futures::stream::iter(0..count).map(start).buffered(TARGET_PARTITIONS).flatten();
+        Box::pin(RecordBatchStreamAdapter::new(schema, batches))
     }
 
     async fn fill_spool(&mut self) -> SqlResult<()> {

@@ -56,6 +56,13 @@ impl OptimizedPlan {
         self.plan.exists(|node| Ok(estimate::scans_much(node))).unwrap_or(false)
     }
 
+    /// Returns whether the plan only filters and projects the rows of one table, or of its partitions.
+    pub fn is_plain_scan(&self) -> bool {
+        use LogicalPlan::{Filter, Projection, TableScan, Union};
+        let mixes_rows = |node: &LogicalPlan| Ok(!matches!(node, Filter(_) | Projection(_) | TableScan(_) | Union(_)));
+        !self.plan.exists(mixes_rows).unwrap_or(true)
+    }
+
     /// Returns whether this plan can never need the fallback to the row executor, whatever the data. That requires that
     /// no operator buffers rows, no expression can fail, and no column is an Arrow decimal (which cannot hold NaN).
     pub fn is_infallible(&self) -> bool {

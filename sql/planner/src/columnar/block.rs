@@ -31,7 +31,7 @@ pub(super) fn prepare(state: &PlannerState, mut query: Query, scans: &[&Scan]) -
         is_closed =
             is_closed && query.relations.iter().all(|relation| add_relation(state, relation, scans, &mut tables));
     });
-    if !is_closed {
+    if !is_closed || !super::row_order::is_kept(&query, state.request.statement.names()) {
         return None;
     }
     // Ignore a constant folding error. The row-at-a-time plan was built without one, so the failing expression is never

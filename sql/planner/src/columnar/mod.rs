@@ -5,6 +5,7 @@
 //! tables, without building a columnar plan.
 
 mod block;
+mod row_order;
 
 use std::collections::BTreeSet;
 

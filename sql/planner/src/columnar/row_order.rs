@@ -1,0 +1,117 @@
+//! Decides whether the columnar engine would lose a row order that a query can observe.
+//!
+//! SQL promises only the order of the outermost ORDER BY. But PostgreSQL and the executor pass the order of a subquery
+//! on to DISTINCT ON, LIMIT, window functions and the client, and applications rely on that. The engine works on
+//! partitions in parallel, so it gets no such block. The block's subqueries are still offered to it one by one.
+
+use pg::{
+    AnalyzerCatalog,
+    tree::{ExprKind, FrameMode, FromItem, Query, Relation, SecurityGate, SetKind, SortGroup},
+};
+
+/// The order in which the executor returns the rows of a query, weakest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum RowOrder {
+    /// The order of a join or a hash table, which changes with the plan in every engine.
+    Unspecified,
+    /// The order of a scan. The engine keeps it through filters and projections.
+    Scan,
+    /// The order that UNION ALL, a window or DISTINCT ON implies. The engine does not have it.
+    Implied,
+    /// The order of an ORDER BY. The engine keeps it through filters, projections and LIMIT.
+    Sorted,
+    /// What a join or a grouping leaves of an ORDER BY below it. The engine does not have it.
+    SortedInput,
+}
+
+/// Returns whether the engine gives the executor's result for `query`, in every order that does not depend on the plan.
+pub(super) fn is_kept(query: &Query, names: &AnalyzerCatalog) -> bool {
+    matches!(output_order(query, names), Some(RowOrder::Unspecified | RowOrder::Scan | RowOrder::Sorted))
+}
+
+/// Returns the order of the query's result; `None` if one of its clauses observes an order that the engine loses.
+fn output_order(query: &Query, names: &AnalyzerCatalog) -> Option<RowOrder> {
+    let mut order = input_order(query, names)?;
+    let has_key = |keys: &[SortGroup], key: &SortGroup| keys.iter().any(|own| own.target == key.target);
+    // The engine has no aggregate that depends on the order of its input, so only the order of the groups is left.
+    let of_groups = |input: RowOrder, keys: &[SortGroup]| {
+        let is_replaced = keys.iter().all(|key| has_key(&query.sort, key));
+        if input >= RowOrder::Sorted && !is_replaced { RowOrder::SortedInput } else { RowOrder::Unspecified }
+    };
+    if query.grouped {
+        order = of_groups(order, &query.group);
+    }
+    if !query.windows.is_empty() {
+        order = after_clause(order, numbers_unsorted_rows(query), RowOrder::Implied)?;
+    }
+    if query.distinct_on {
+        let has_no_tiebreaker = query.sort.iter().all(|key| has_key(&query.distinct, key));
+        order = after_clause(order, has_no_tiebreaker, RowOrder::Implied)?;
+    } else if !query.distinct.is_empty() {
+        order = of_groups(order, &query.distinct);
+    }
+    if !query.sort.is_empty() {
+        order = after_clause(order, false, RowOrder::Sorted)?;
+    }
+    let is_cut = query.limit.is_some() || query.offset.is_some();
+    (!is_cut || matches!(order, RowOrder::Unspecified | RowOrder::Sorted)).then_some(order)
+}
+
+/// Returns `output`, the order after a clause that sorts its `input`, or `None` if the clause observes the input's order.
+/// An ORDER BY below the clause always counts, as it breaks the ties. A weaker order counts if the clause `lacks_keys`.
+fn after_clause(input: RowOrder, lacks_keys: bool, output: RowOrder) -> Option<RowOrder> {
+    (input == RowOrder::Unspecified || (input < RowOrder::Sorted && !lacks_keys)).then_some(output)
+}
+
+/// Returns whether the query has a window function that depends on the rows' positions, and has no ORDER BY of its own.
+fn numbers_unsorted_rows(query: &Query) -> bool {
+    query.targets.iter().any(|target| {
+        let found = target.expr.find(0, &mut |expr, depth| {
+            let (ExprKind::Window(call), 0) = (&expr.kind, depth) else { return None };
+            let window = query.windows.get(call.winref - 1)?;
+            (window.order.is_empty() && (!call.agg || window.frame.mode() == FrameMode::Rows)).then_some(())
+        });
+        found.is_some()
+    })
+}
+
+/// Returns the order of the rows of FROM and WHERE, or of a set operation.
+fn input_order(query: &Query, names: &AnalyzerCatalog) -> Option<RowOrder> {
+    let (mut subqueries, mut orders, mut has_policies) = (Vec::new(), Vec::new(), false);
+    for expr in query.exprs() {
+        expr.find(0, &mut |expr, depth| {
+            if let (ExprKind::SubLink(link), 0) = (&expr.kind, depth) {
+                subqueries.push(&link.query);
+            }
+            None::<()>
+        });
+    }
+    subqueries.iter().try_for_each(|subquery| output_order(subquery, names).map(drop))?;
+    for (at, relation) in query.relations.iter().enumerate() {
+        match SecurityGate::of(&FromItem::Relation(at), &query.relations) {
+            Some(_) => has_policies = true,
+            None => orders.push(relation_order(relation, names)?),
+        }
+    }
+    // The engine turns a subquery in an expression into a join.
+    let is_join = orders.len() > 1 || !subqueries.is_empty();
+    Some(match orders.into_iter().max().unwrap_or(RowOrder::Unspecified) {
+        RowOrder::Sorted | RowOrder::SortedInput if is_join => RowOrder::SortedInput,
+        _ if query.set_op.as_ref().is_some_and(|op| op.kind == SetKind::Union && op.all) => RowOrder::Implied,
+        RowOrder::Implied if query.relations.len() == 1 => RowOrder::Implied,
+        _ if is_join => RowOrder::Unspecified,
+        order if has_policies => behind_barrier(order),
+        order => order,
+    })
+}
+
+fn relation_order(relation: &Relation, names: &AnalyzerCatalog) -> Option<RowOrder> {
+    let Some(subquery) = &relation.subquery else { return Some(RowOrder::Scan) };
+    let order = output_order(subquery, names)?;
+    Some(if names.view_has_option(relation.oid, "security_barrier") { behind_barrier(order) } else { order })
+}
+
+/// The engine's security barrier merges the partitions of a scan as their batches arrive.
+fn behind_barrier(order: RowOrder) -> RowOrder {
+    if order == RowOrder::Scan { RowOrder::Implied } else { order }
+}
