@@ -34,11 +34,13 @@ use crate::{
 /// For an SQL word that looks up objects at run time, returns the kind of those objects: `Type` for `to_regtype`, for
 /// example. A statement with such a word may need any object of that kind.
 fn spoken_kind(word: &str) -> Option<ObjectKind> {
-    match word.strip_prefix("to_").unwrap_or(word) {
-        "regtype" | "regclass" | "format_type" => Some(ObjectKind::Type),
-        "regproc" | "regprocedure" | "typsend" | "typoutput" | "aggtransfn" | "aggfinalfn" | "oprcode" => {
-            Some(ObjectKind::Function)
-        }
+    let of_type = word.strip_suffix("out").or(word.strip_suffix("in")).filter(|_| word.starts_with("reg"));
+    match of_type.or(word.strip_prefix("to_")).unwrap_or(word) {
+        "regtype" | "regclass" | "format_type" | "oidvectortypes" => Some(ObjectKind::Type),
+        "regproc" | "regprocedure" => Some(ObjectKind::Function),
+        // The system tables and columns whose `regproc` values can be functions of users.
+        "pg_aggregate" | "pg_amproc" | "pg_operator" | "rngcanonical" | "rngsubdiff" => Some(ObjectKind::Function),
+        "typsend" | "typoutput" | "typreceive" => Some(ObjectKind::Function),
         "regoper" | "regoperator" => Some(ObjectKind::Operator),
         "regnamespace" => Some(ObjectKind::Schema),
         "regcollation" => Some(ObjectKind::Collation),

@@ -66,7 +66,7 @@ impl Authority for CatalogSnapshot {
     }
 
     fn schemas(&self) -> Vec<String> {
-        self.searched().with_builtins(self.searched().schemas().map(str::to_owned).collect())
+        self.searched().lookup_order()
     }
 
     fn begins_with_builtins(&self) -> bool {

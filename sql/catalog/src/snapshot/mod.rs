@@ -126,6 +126,10 @@ impl SearchPathAndRole {
         let (before, behind) = self.path.split_at(self.temporary_at);
         before.iter().map(String::as_str).chain(temporary).chain(behind.iter().map(String::as_str))
     }
+    /// Returns the schemas in the order of name lookup, with `pg_catalog` unless it comes first.
+    pub fn lookup_order(&self) -> Vec<String> {
+        self.with_builtins(self.schemas().map(str::to_owned).collect())
+    }
     /// Inserts `pg_catalog` into the list `schemas`, at the position that it has in the search path. Inserts nothing if
     /// that position is the front, because `pg_catalog` is implicitly searched first.
     pub fn with_builtins(&self, mut schemas: Vec<String>) -> Vec<String> {

@@ -116,13 +116,6 @@ pub fn rows_of(groups: &[Group], table: &SystemTable, name: &str) -> SqlResult<p
 /// Returns a system table's rows from the crate `pg`: for user-defined objects if `of_users`, else for built-in ones.
 fn read(names: &Arc<pg::AnalyzerCatalog>, table: &SystemTable, name: &str, of_users: bool) -> SqlResult<pg::Rows> {
     let mut rows = pg::system_rows::of(names, name, table.columns(), of_users)?.unwrap_or_default();
-    if let Some(at) = table.place("typdefault") {
-        for row in &mut rows {
-            if let Value::Text(default) = &mut row[at] {
-                *default = names.with_object_names(default, &pg::SessionSnapshot::default().schemas);
-            }
-        }
-    }
     // The analyser numbers temporary schemas by itself.
     if let Some(at) = table.columns().iter().position(|(column, _)| of_users && column.ends_with("namespace")) {
         for row in &mut rows {
@@ -134,11 +127,6 @@ fn read(names: &Arc<pg::AnalyzerCatalog>, table: &SystemTable, name: &str, of_us
     }
     // PostgreSQL stores expression trees in these columns. Replace them with texts or placeholders that FlareDB's
     // `pg_get_expr` can show.
-    if let ("pg_type", Some(stored), Some(shown)) = (name, table.place("typdefaultbin"), table.place("typdefault")) {
-        for row in rows.iter_mut().filter(|row| row[stored] != Value::Null) {
-            row[stored] = row[shown].clone();
-        }
-    }
     if let Some(stored) = table.place("conbin").or(table.place("proargdefaults")) {
         for row in rows.iter_mut().filter(|row| row[stored] != Value::Null) {
             row[stored] = Value::Text(expression_of(row[0].as_oid().unwrap_or_default()));

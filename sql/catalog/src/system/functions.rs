@@ -151,9 +151,9 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_get_replica_identity_index", |names, a| names.replica_identity_index(&a[0])),
     ("pg_get_ruledef", FunctionCatalog::rule),
     ("pg_get_serial_sequence", |names, a| names.serial_sequence(&a[0], &a[1])),
-    ("pg_get_statisticsobjdef", |names, a| names.inquire(pg::STATISTICS_DEFINITION, &a[0], a)),
-    ("pg_get_statisticsobjdef_columns", |names, a| names.inquire(pg::STATISTICS_COLUMNS, &a[0], a)),
-    ("pg_get_statisticsobjdef_expressions", |names, a| names.inquire(pg::STATISTICS_EXPRESSIONS, &a[0], a)),
+    ("pg_get_statisticsobjdef", |names, a| names.statistics(pg::STATISTICS_DEFINITION, &a[0])),
+    ("pg_get_statisticsobjdef_columns", |names, a| names.statistics(pg::STATISTICS_COLUMNS, &a[0])),
+    ("pg_get_statisticsobjdef_expressions", |names, a| names.statistics(pg::STATISTICS_EXPRESSIONS, &a[0])),
     ("pg_get_triggerdef", |names, a| {
         match number(&a[0]).and_then(|oid| super::internal_triggers::with_oid(&names.0, oid)) {
             Some(trigger) => Ok(Datum::text(trigger.definition(&names.0, is_true(a.get(1))))),
@@ -183,6 +183,8 @@ const FUNCTIONS: &[(&str, Body)] = &[
         Ok(Datum::Oid(own.map_or(0, oids::temporary)))
     }),
     ("pg_opclass_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
+    ("pg_operator_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
+    ("pg_opfamily_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
     ("pg_relation_filenode", |names, a| {
         Ok(names.class_column(("oid", &a[0]), "relfilenode")?.filter(|file| *file != 0).map_or(Datum::Null, Datum::Oid))
     }),
@@ -280,7 +282,7 @@ pub fn shown(snapshot: &CatalogSnapshot, what: DefinitionFunction, arguments: &[
         || Ok(Arc::new(pg::AnalyzerCatalog::new())),
         |object| analyzer_catalog::about(object.id, snapshot),
     )?;
-    let schemas: Vec<String> = snapshot.searched().schemas().map(ToOwned::to_owned).collect();
+    let schemas = snapshot.searched().lookup_order();
     // `pg_get_viewdef(view, wrap_column)` implies the pretty form.
     let pretty = matches!(arguments.get(1), Some(Datum::Bool(true) | Datum::Int4(_)));
     match (names.shown(what, oid, (&schemas, pretty)).map_err(SqlError::from), object) {
@@ -342,7 +344,7 @@ impl FunctionCatalog {
     }
 
     fn schemas(&self) -> Vec<String> {
-        self.0.searched().schemas().map(ToOwned::to_owned).collect()
+        self.0.searched().lookup_order()
     }
 
     /// Returns true if `schema` is on the search path.
@@ -507,8 +509,15 @@ impl FunctionCatalog {
         let value = |datum: &Datum| values::value(datum, datum.pg_type().plain());
         let arguments = arguments.iter().map(value).collect::<SqlResult<Vec<_>>>()?;
         Ok(match self.about(number(subject).unwrap_or(0))?.inquire(function, &arguments, &self.schemas())? {
-            Value::Bool(truth) => Datum::Bool(truth),
-            Value::Int4(number) => Datum::Int4(number),
+            Value::Text(text) => Datum::text(text),
+            _ => Datum::Null,
+        })
+    }
+
+    /// Calls `pg_get_statisticsobjdef` or one of its kin, given by its oid.
+    fn statistics(&self, function: u32, object: &Datum) -> SqlResult<Datum> {
+        let oid = number(object).unwrap_or(0);
+        Ok(match self.about(oid)?.shown_statistics(function, oid, &self.schemas())? {
             texts @ Value::Array(_) => {
                 values::datum(texts, PgType::from_oid(pg::oid::TEXT_ARRAY).unwrap_or(PgType::Unknown).plain())?
             }

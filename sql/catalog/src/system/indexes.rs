@@ -194,7 +194,7 @@ pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Expres
         }
         return own;
     }
-    let schemas = Vec::from_iter(snapshot.searched().schemas().map(ToOwned::to_owned));
+    let schemas = snapshot.searched().lookup_order();
     let (definition, names) = (index.statement(table), analyzer_catalog::of_table(table, snapshot).ok());
     // Try to deparse the whole CREATE INDEX statement. That works only for btree and hash indexes; for other methods,
     // fall through and deparse each expression separately.

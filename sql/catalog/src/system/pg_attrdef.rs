@@ -68,7 +68,7 @@ fn is_shown_so(said: &str) -> bool {
 }
 
 fn shown_defaults(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Vec<(i16, pg::ShownExpression)> {
-    let schemas: Vec<String> = snapshot.searched().schemas().map(ToOwned::to_owned).collect();
+    let schemas = snapshot.searched().lookup_order();
     let shown = analyzer_catalog::of_table(table, snapshot)
         .and_then(|names| Ok(names.shown_defaults(oids::of(table.id), &schemas)?));
     shown.unwrap_or_else(|error| {

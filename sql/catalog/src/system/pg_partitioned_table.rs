@@ -43,7 +43,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 }
 
 fn search_path(snapshot: &CatalogSnapshot) -> Vec<String> {
-    snapshot.searched().schemas().map(str::to_owned).collect()
+    snapshot.searched().lookup_order()
 }
 
 /// Returns whether the partition key of `table` names a user-defined object, or reads a column of a user-defined type.

@@ -5,7 +5,7 @@ use crate::{CatalogSnapshot, analyzer_catalog, error::SqlResult, name::PG_CATALO
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_policy");
-    let schemas: Vec<String> = snapshot.searched().schemas().map(str::to_owned).collect();
+    let schemas = snapshot.searched().lookup_order();
     let condition = |id: Option<u32>| match id {
         Some(id) => SqlResult::Ok(text(analyzer_catalog::about(id, snapshot)?.shown_condition(id, &schemas)?)),
         None => Ok(Datum::Null),

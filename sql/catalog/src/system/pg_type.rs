@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::LazyLock};
 
 use pg::{ObjectKind, Value, relations::SystemRelation};
 
-use super::{builtin, table::SystemTable};
+use super::{builtin, functions::FORMS, table::SystemTable};
 use crate::{
     CatalogSnapshot, analyzer_catalog,
     error::SqlResult,
@@ -82,7 +82,19 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     for kind in [ObjectKind::Type, ObjectKind::View] {
         groups.extend(analyzer_catalog::groups(snapshot.of_kind(kind).map(|object| object.id), snapshot)?);
     }
-    rows.extend(builtin::rows_of(&groups, &rows, "pg_type")?);
+    let mut made = builtin::rows_of(&groups, &rows, "pg_type")?;
+    let [shown, stored] = ["typdefault", "typdefaultbin"].map(|column| rows.place(column).unwrap_or(0));
+    let schemas = snapshot.searched().lookup_order();
+    // A domain's default depends on the search path, so the cached rows of its group cannot have it.
+    for row in made.iter_mut().filter(|row| row[stored] != Value::Null) {
+        let oid = row[0].as_oid().unwrap_or(0);
+        let group = groups.iter().find(|group| pg::oids::object_of(oid).is_some_and(|id| group.ids.contains(&id)));
+        let default = group.map(|group| group.kept.names.shown_domain_default(oid, &schemas)).transpose()?;
+        if let Some(pg::ShownExpression { plain, pretty }) = default.flatten() {
+            (row[stored], row[shown]) = (Value::Text(format!("{plain}{FORMS}{pretty}")), Value::Text(plain));
+        }
+    }
+    rows.extend(made);
     Ok(rows)
 }
 

@@ -101,7 +101,7 @@ pub fn views(snapshot: &CatalogSnapshot) -> SqlResult<Vec<View<'_>>> {
         let pg_type = PgType::from_oid(oid).unwrap_or(PgType::Unknown);
         ColumnDescriptor::new(number, name, ColumnType { pg_type, type_mod })
     };
-    let schemas = Vec::from_iter(snapshot.searched().schemas().map(str::to_owned));
+    let schemas = snapshot.searched().lookup_order();
     let views = each(snapshot, ObjectKind::View, |names, object| {
         let collated = names.view_collations(object.id, &pg::SessionSnapshot::without_path()).unwrap_or_default();
         let mut columns = names.shown_columns_of_view(object.id);

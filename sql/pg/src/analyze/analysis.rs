@@ -369,6 +369,7 @@ impl Statement {
             each_query(&mut query, &mut crate::functions::partition_classes::check_calls);
         }
         query.perms.clear();
+        expand_defaults(&mut query, names);
         base_type::retype(&mut query, names.catalog(), declared);
         base_type::lower(&mut query, names.catalog())?;
         each_query(&mut query, &mut |query| check_elements(query, names));
@@ -426,6 +427,42 @@ impl Statement {
             _ => Ok(()),
         }
     }
+}
+
+/// Writes the default arguments of users' functions into their calls if they compute with a type of an extension or
+/// with COLLATE. The passes that give those their meaning run before the planner adds the other defaults.
+fn expand_defaults(query: &mut Query, names: &AnalyzerCatalog) {
+    let has_defaults = |oid: u32| names.catalog().function(oid).is_some_and(|own| own.nargdefaults > 0);
+    if !query.funcs.iter().any(|oid| has_defaults(*oid)) {
+        return;
+    }
+    let function_of = |part: &Expr| if let ExprKind::Func(call) = &part.kind { Some(call.oid) } else { None };
+    let mut needs_pass = |part: &Expr, _: usize| {
+        let is_marker = function_of(part).and_then(builtin::proc_by_oid).is_some_and(|row| row.name == collate::MARKER);
+        (is_marker || base_type::within(part.ty).is_some()).then_some(())
+    };
+    let mut called = Vec::new();
+    let mut expand = |expr: &mut Expr, _: usize| {
+        if let ExprKind::Func(call) = &mut expr.kind
+            && has_defaults(call.oid)
+            && let Ok(Cow::Owned(all)) = rupg_analyze::expand_arguments(call)
+        {
+            let defaults =
+                Vec::from_iter(all.iter().filter(|own| own.as_const().is_none() && !call.args.contains(own)));
+            if defaults.iter().any(|own| own.find(0, &mut needs_pass).is_some()) {
+                for default in defaults {
+                    default.find(0, &mut |part, _| {
+                        called.extend(function_of(part));
+                        None::<()>
+                    });
+                }
+                call.args = all;
+            }
+        }
+        false
+    };
+    each_query(query, &mut |query| query.each_expr_mut(0, &mut |expr, _| expr.each_mut(0, &mut expand)));
+    query.funcs.extend(called);
 }
 
 /// Returns 42P08 for a query like `$1 IS NULL OR a = $1`, where a parameter gets its type only after a null test.

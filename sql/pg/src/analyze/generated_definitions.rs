@@ -108,10 +108,10 @@ impl AnalyzerCatalog {
                 self.class_or_family_statements(id).ok_or_else(gone)
             }
             ObjectKind::Statistics => {
-                let create = self.inquire(STATISTICS_DEFINITION, &[Value::Oid(oid)], &[])?;
+                let create = self.statistics_statement(oid)?.ok_or_else(gone)?;
                 let target = self.catalog().stat_ext(oid).and_then(|row| row.target);
                 let target = target.map(|target| format!("ALTER STATISTICS {name} SET STATISTICS {target}"));
-                Ok(std::iter::once(create.as_str().ok_or_else(gone)?.to_owned()).chain(target).collect())
+                Ok(std::iter::once(create).chain(target).collect())
             }
             _ => text_search::statements(self.catalog(), oid, &name).ok_or_else(gone),
         }
@@ -124,7 +124,7 @@ impl AnalyzerCatalog {
         let row = self.catalog().stat_ext(oid_of_relation(id)).ok_or_else(gone)?;
         let relation = self.catalog().relation(row.relation).ok_or_else(gone)?;
         let columns = row.keys.iter().filter_map(|number| relation.column(*number)).map(|column| column.name.clone());
-        let expressions = match self.inquire(STATISTICS_EXPRESSIONS, &[Value::Oid(row.oid)], schemas)? {
+        let expressions = match self.shown_statistics(STATISTICS_EXPRESSIONS, row.oid, schemas)? {
             Value::Array(all) => all.values.iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect(),
             _ => Vec::new(),
         };
@@ -141,7 +141,7 @@ impl AnalyzerCatalog {
     pub fn copy_of_statistics(&self, id: u32, table: &str, taken: &[String]) -> Result<(String, String)> {
         let gone = || Error::internal(format!("object {id} has gone"));
         let row = self.catalog().stat_ext(oid_of_relation(id)).ok_or_else(gone)?;
-        let Value::Text(keys) = self.inquire(STATISTICS_COLUMNS, &[Value::Oid(row.oid)], &[])? else {
+        let Value::Text(keys) = self.shown_statistics(STATISTICS_COLUMNS, row.oid, &[])? else {
             return Err(gone());
         };
         let StatisticsDefinition { mut columns, expressions, .. } = self.statistics_definition(id, &[])?;

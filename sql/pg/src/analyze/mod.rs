@@ -31,3 +31,5 @@ pub(crate) mod sql_body_rules;
 pub mod system_rows;
 pub(crate) mod tables;
 mod text_search;
+mod trial;
+mod xmin_flow;

@@ -491,6 +491,13 @@ impl AnalyzerCatalog {
         if let Some(outcome) = self.define_collation(parsed, id, facts)? {
             return Ok(outcome);
         }
+        // The stored text of a statistics object is printed from its expressions, so these must name collations by id.
+        if matches!(parsed.node, Node::CreateStatsStmt(_)) && parsed.has_collate {
+            let text = self.with_pinned_collations(parsed.text(), &facts.schemas, self)?;
+            if let Some(pinned) = parse(&text)?.pop().filter(|pinned| pinned.text() != parsed.text()) {
+                return self.define(&pinned, id, facts);
+            }
+        }
         crate::compat::lenient_definitions::check(&parsed.node)?;
         let before = entries(self.catalog());
         self.catalog_mut().set_next_oid(oids::of_object(id).start);

@@ -85,7 +85,8 @@ pub fn of(names: &Arc<AnalyzerCatalog>, table: &str, columns: &[(&str, u32)], of
     let Some(known) = rupg_pgcatalog::catalog(table) else { return Ok(None) };
     let column = |(name, oid): &(&str, u32)| match known.column(name) {
         // ACL columns are left NULL, because the rupg library does not know FlareDB's privileges.
-        Some(_) if !name.ends_with("acl") => format!("{name}::{}", types::shown(*oid)),
+        // So is `typdefault`, which depends on the search path.
+        Some(_) if !name.ends_with("acl") && *name != "typdefault" => format!("{name}::{}", types::shown(*oid)),
         _ => format!("NULL::{}", types::shown(*oid)),
     };
     let list: Vec<String> = columns.iter().map(column).collect();

@@ -5,13 +5,14 @@ use std::{collections::BTreeMap, sync::LazyLock};
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::{Call, Kernel};
-use rupg_types::{NumericSign, Value, oid};
+use rupg_types::{Array, NumericSign, Value, oid};
 
-use crate::{extensions::object_names, parse::input_values};
+use crate::{extensions::object_names, parse::input_values, relations::regclass};
 
 /// The `pg_proc.oid` of each function, and its kernel.
 const KERNELS: &[(u32, Kernel)] = &[
     (1079, text_to_regclass::<1079>),
+    (1349, type_names::<1349>),
     (1728, modulo::<1728>),
     (1729, modulo::<1729>),
     (1778, parse_by_template::<1778>),
@@ -116,6 +117,17 @@ fn committed_labels<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Res
 fn text_to_regclass<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Text(name)] = arguments else { return original(OID, call, arguments) };
     object_names::input(oid::REGCLASS, name, original(OID, call, arguments), call.session)
+}
+
+/// `oidvectortypes` also names the row types of the relations that the statement does not read.
+fn type_names<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let [Value::Array(types)] = arguments else { return original(OID, call, arguments) };
+    let name = |of: &Option<Value>| {
+        let row_type = of.as_ref().and_then(|of| regclass::row_type_name(of.as_oid()?, call.session));
+        let alone = [Value::Array(Box::new(Array::vector(vec![of.clone()])))];
+        row_type.map_or_else(|| Ok(original(OID, call, &alone)?.as_str().unwrap_or_default().to_owned()), Ok)
+    };
+    Ok(Value::Text(types.values.iter().map(name).collect::<Result<Vec<_>>>()?.join(", ")))
 }
 
 /// `to_regclass` and its kin return NULL for a missing object, but fail for a malformed name or an unknown

@@ -23,7 +23,7 @@ pub(crate) fn applies(function: &ProcRow, types: &[u32]) -> bool {
 
 fn may_contain(type_oid: u32) -> bool {
     let of = base_type(type_oid);
-    matches!(of, oid::PG_LSN | oid::PG_NDISTINCT | oid::PG_DEPENDENCIES | oid::ANYARRAY)
+    matches!(of, oid::PG_LSN | oid::PG_NDISTINCT | oid::PG_DEPENDENCIES | oid::ANYARRAY | oid::REGTYPE)
         || crate::extensions::object_names::alias_type(of).is_some()
         || is_row_type(of)
         || (element(of) != 0 && may_contain(element(of)))

@@ -1,7 +1,7 @@
 //! Makes `(a, b) IN ((1, 2), (3, 4))` compare field by field. The rupg library compares whole records, for which NULL
 //! equals NULL.
 //!
-//! This is the text-level equivalent of [`crate::parse::in_lists`], for the bodies of SQL functions.
+//! This is the text-level equivalent of [`crate::parse::in_lists`], for stored definitions and function bodies.
 
 use rupg_sql::nodes::Node;
 

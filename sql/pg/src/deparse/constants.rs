@@ -25,7 +25,7 @@ impl AnalyzerCatalog {
 
     /// Returns a deparsed text with names in place of the oids in its constants of `regclass` and its kin. The names
     /// are qualified as needed under the search path `schemas`.
-    pub fn with_object_names(&self, text: &str, schemas: &[String]) -> String {
+    fn with_object_names(&self, text: &str, schemas: &[String]) -> String {
         let (tokens, mut edits) = (Tokens::new(text), Edits::default());
         for (at, literal) in tokens.all.iter().enumerate() {
             if literal.kind == token::SCONST

@@ -1,9 +1,9 @@
 //! Deparses object definitions from the catalog, for `pg_get_viewdef` and similar functions. Also builds the catalog as
 //! it will be after ALTER TABLE has renamed a table or its columns.
 
-use rupg_analyze::view_query;
+use rupg_analyze::{Query, view_query};
 use rupg_catalog::{Column, RelKind};
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin;
 use rupg_sql::Lexer;
@@ -153,6 +153,32 @@ impl AnalyzerCatalog {
         )
     }
 
+    /// Calls a catalog information function that prints stored expressions, so that each of its texts means the same
+    /// under the search path `schemas`. The texts still have the markers of COLLATE and of casts.
+    fn print_stored(&self, function: u32, arguments: &[Value], schemas: &[String]) -> Result<Value> {
+        let printed = Display::new(self, schemas).finish()?.inquire(function, arguments, schemas);
+        types::use_names(self);
+        Ok(map_texts(printed?, &tidied))
+    }
+
+    /// Calls `pg_get_statisticsobjdef` or one of its kin for the statistics object with this oid.
+    pub fn shown_statistics(&self, function: u32, oid: u32, schemas: &[String]) -> Result<Value> {
+        let printed = self.print_stored(function, &[Value::Oid(oid)], schemas)?;
+        Ok(map_texts(printed, &|text| self.completed_text(text, Parentheses::Operands, schemas)))
+    }
+
+    /// Returns the CREATE STATISTICS to store for the object with this oid. It names collations by their ids.
+    pub(crate) fn statistics_statement(&self, oid: u32) -> Result<Option<String>> {
+        let printed = self.print_stored(crate::STATISTICS_DEFINITION, &[Value::Oid(oid)], &[])?;
+        Ok(printed.as_str().map(|text| crate::parse::collate::unmarked(text, Parentheses::All, &str::to_owned)))
+    }
+
+    /// Deparses the DEFAULT of the domain with this type oid; `None` if it has none.
+    pub fn shown_domain_default(&self, domain: u32, schemas: &[String]) -> Result<Option<ShownExpression>> {
+        let stored = self.catalog().type_by_oid(domain).and_then(|row| row.domain.as_ref()?.default.as_ref());
+        stored.map(|stored| self.shown_expression(stored, 0, schemas)).transpose()
+    }
+
     /// Returns the comma-separated argument defaults of a function, or `None` if the oid is not a function.
     pub fn shown_argument_defaults(&self, function: u32, schemas: &[String]) -> Result<Option<String>> {
         let made = self.catalog().function(function).map(|known| known.argtypes.len().max(known.allargtypes.len()));
@@ -250,13 +276,7 @@ impl AnalyzerCatalog {
     /// number.
     pub fn default_of_argument(&self, function: u32, number: i32, schemas: &[String]) -> Result<Option<String>> {
         const SHOWS: u32 = 3808;
-        let facts = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
-        let runtime = Runtime::naming(&facts, self);
-        types::use_types(session_types::of(self, true));
-        let kernel = rupg_func::kernel(SHOWS).ok_or_else(|| Error::internal("no defaults of arguments"))?;
-        let (args, ret) = (&[crate::oid::OID, crate::oid::INT4], crate::oid::TEXT);
-        let call = Call { session: &runtime, args, ret, variadic: false, want: None };
-        match kernel(&call, &[Value::Oid(function), Value::Int4(number)])? {
+        match self.print_stored(SHOWS, &[Value::Oid(function), Value::Int4(number)], schemas)? {
             Value::Text(text) => Ok(Some(self.completed_text(&text, Parentheses::All, schemas))),
             _ => Ok(None),
         }
@@ -422,9 +442,8 @@ impl AnalyzerCatalog {
         let call = Call { session: &runtime, args: &[crate::oid::OID], ret: returns, variadic: false, want: None };
         let arguments = [Value::Oid(oid), Value::Bool(pretty)];
         let shown = kernel(&call, if pretty { &arguments } else { &arguments[..1] });
-        // The rupg library analyses a view again by itself, and does not find every object that a constant may name.
-        let missing = [SqlState::UNDEFINED_TABLE, SqlState::UNDEFINED_FUNCTION];
-        if what == DefinitionFunction::View && shown.as_ref().is_err_and(|error| missing.contains(&error.state())) {
+        // The rupg library analyses a view again by itself, and then lacks some of a user's objects.
+        if what == DefinitionFunction::View && shown.is_err() {
             return self.shown_with(what, (oid, false), facts);
         }
         match shown? {
@@ -441,15 +460,15 @@ impl AnalyzerCatalog {
     /// Returns a policy's condition as `pg_get_expr` shows it. `id` is the id of the internal view that stores it.
     pub fn shown_condition(&self, id: u32, schemas: &[String]) -> Result<String> {
         let facts = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
-        let runtime = Runtime::naming(&facts, self);
         let gone = || Error::internal(format!("the condition {id} of a policy is missing"));
-        let query = view_query(&runtime, oids::oid_of_relation(id))?.ok_or_else(gone)?;
-        let text = rupg_func::view_statement(&query, "v", &[], &runtime)?;
-        let text = self.completed_text(&text, Parentheses::All, schemas);
-        // Cut the condition out of the deparsed view. Then unindent its subqueries by one level, to match the format of
-        // a standalone expression.
-        let condition = text.split_once("\n  WHERE").ok_or_else(gone)?.1;
-        Ok(condition.strip_prefix(' ').unwrap_or(condition).replace("\n        ", "\n"))
+        self.deparsed_condition(self.stored_query(oids::oid_of_relation(id), &facts)?.ok_or_else(gone)?, &facts)
+    }
+
+    /// Returns the analysed query of the view with this oid.
+    fn stored_query(&self, oid: u32, facts: &SessionSnapshot) -> Result<Option<Query>> {
+        let query = view_query(&Runtime::naming(facts, self), oid)?;
+        let stored = self.catalog().relation(oid).and_then(|own| own.view.as_ref());
+        query.map(|query| with_wait_policies(query, stored.map_or("", |own| own.text.as_str()), self)).transpose()
     }
 
     /// Returns the query of the system view with this `pg_class.oid`, or `None` for any other relation.
@@ -473,9 +492,7 @@ impl AnalyzerCatalog {
         let Some(view) = now.catalog().relation(oid).filter(|relation| relation.kind == RelKind::View) else {
             return Ok(None);
         };
-        let Some(query) = view_query(&Runtime::naming(facts, self), oid)? else { return Ok(None) };
-        let stored = self.catalog().relation(oid).and_then(|own| own.view.as_ref());
-        let query = with_wait_policies(query, stored.map_or("", |own| own.text.as_str()), self)?;
+        let Some(query) = self.stored_query(oid, facts)? else { return Ok(None) };
         let columns: Vec<String> = view.columns.iter().map(|column| column.name.clone()).collect();
         now.deparsed_query(query, &columns, facts).map(Some)
     }
@@ -532,6 +549,16 @@ impl AnalyzerCatalog {
         names.call(oid, schema, name);
         Ok(names)
     }
+}
+
+/// Changes a text, or each text of an array.
+fn map_texts(mut value: Value, change: &dyn Fn(&str) -> String) -> Value {
+    match &mut value {
+        Value::Text(text) => *text = change(text),
+        Value::Array(all) => all.values.iter_mut().flatten().for_each(|own| *own = map_texts(own.clone(), change)),
+        _ => {}
+    }
+    value
 }
 
 /// Removes the quoted body (`AS '…'`) from a CREATE FUNCTION statement. Names in such a body are not resolved until the

@@ -1,12 +1,12 @@
 //! Prepares expressions for `pg_get_viewdef` and similar functions, so that a dump keeps its meaning when restored.
 //!
 //! The rupg library writes every operator unqualified, but `pg_dump` restores with an empty search path, where `=`
-//! compares `citext` as `text`. So each operator outside the search path is replaced by a stand-in operator named
-//! `OPERATOR(schema.name)`.
+//! compares `citext` as `text`. So each operator that its name alone would not find is replaced by a stand-in
+//! operator named `OPERATOR(schema.name)`. Every stored definition is printed through [`Display`].
 
 use std::borrow::Cow;
 
-use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query, node};
+use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query, SortGroup, node};
 use rupg_catalog::{Catalog, NewTrigger, Operator, Trigger};
 use rupg_common::Result;
 use rupg_pgcatalog::builtin;
@@ -16,10 +16,13 @@ use crate::{
     catalog::types,
     extensions::{base_type, object_names},
     oids,
-    oids::{MAX_OBJECTS, OWNER, PUBLIC},
+    oids::{MAX_OBJECTS, OWNER, PG_CATALOG, PUBLIC},
     parse::walk::visit_mut,
     runtime::Runtime,
 };
+
+/// Ends the name of a stand-in operator for ANY or ALL. No name or constant of a statement can contain it.
+const LIST: char = '\0';
 
 /// Prepares one definition for deparsing, by replacing operators outside the search path with stand-in operators named
 /// `OPERATOR(schema.name)`.
@@ -34,7 +37,7 @@ pub(crate) struct Display<'a> {
 
 /// Returns the oid of the dummy operator `OPERATOR(schema.name)` with the index `place`. These oids come from a
 /// reserved range that no real object uses.
-fn stand_in(place: usize) -> u32 {
+fn stand_in_oid(place: usize) -> u32 {
     oids::of_object(MAX_OBJECTS - 3).start + place as u32
 }
 
@@ -54,7 +57,11 @@ impl<'a> Display<'a> {
     /// Adjusts the query of a view so that the rupg library deparses it correctly.
     pub(crate) fn query(&mut self, query: &mut Query) {
         base_type::retype(query, self.names.catalog(), None);
-        visit_mut(query, &mut |query| query.exprs_mut().into_iter().for_each(|expr| self.qualify(expr)));
+        visit_mut(query, &mut |query| {
+            query.exprs_mut().into_iter().for_each(|expr| self.qualify(expr));
+            let windows = query.windows.iter_mut().flat_map(|window| &mut window.order);
+            query.sort.iter_mut().chain(windows).for_each(|key| self.qualify_sort_key(key));
+        });
     }
 
     /// Prepares an expression for deparsing: restores its `citext` types, and schema-qualifies the operators that are
@@ -63,15 +70,20 @@ impl<'a> Display<'a> {
         if !self.is_needed() {
             return Ok(stored.to_owned());
         }
-        let mut prepared = |mut expr| {
-            base_type::retype_expression(&mut expr);
-            self.qualify(&mut expr);
-            expr
-        };
         match node::read(stored) {
-            Ok(expr) => node::write(&prepared(expr)),
-            Err(_) => node::write_list(&node::read_list(stored)?.into_iter().map(prepared).collect::<Vec<_>>()),
+            Ok(expr) => node::write(&self.prepared(expr)),
+            Err(_) => self.stored_list(stored),
         }
+    }
+
+    fn stored_list(&mut self, stored: &str) -> Result<String> {
+        node::write_list(&Vec::from_iter(node::read_list(stored)?.into_iter().map(|expr| self.prepared(expr))))
+    }
+
+    fn prepared(&mut self, mut expr: Expr) -> Expr {
+        base_type::retype_expression(&mut expr);
+        self.qualify(&mut expr);
+        expr
     }
 
     /// Returns the catalog to deparse with. Its stored expressions call dummy operators named `OPERATOR(schema.name)`
@@ -91,8 +103,16 @@ impl<'a> Display<'a> {
             key.exprs = key.exprs.map(|stored| self.stored(&stored)).transpose()?;
             catalog.set_partition_key(table.oid, key)?;
         }
+        for function in self.names.catalog().functions().filter(|function| function.argdefaults.is_some()) {
+            let defaults = function.argdefaults.as_deref().map(|stored| self.stored_list(stored)).transpose()?;
+            catalog.alter_function(function.oid, |own| own.argdefaults = defaults)?;
+        }
+        for statistics in self.names.catalog().stat_exts() {
+            let exprs = statistics.exprs.as_deref().map(|stored| self.stored_list(stored)).transpose()?;
+            catalog.alter_stat_ext(statistics.oid, |own| own.exprs = exprs);
+        }
         for (place, name) in self.operators.iter().enumerate() {
-            catalog.set_next_oid(stand_in(place));
+            catalog.set_next_oid(stand_in_oid(place));
             catalog.create_operator(Operator::shell(name, PUBLIC, OWNER, 0, 0));
         }
         names.set_catalog(catalog);
@@ -110,10 +130,13 @@ impl<'a> Display<'a> {
                     }
                 }
                 ExprKind::Func(Func { oid, args, form: FuncForm::Operator(operator), .. }) => {
-                    let made = self.names.catalog().operator(*operator).map(|made| (made.namespace, &*made.name));
-                    let own = made.or_else(|| of_base_type(*oid, args));
-                    *operator = own.and_then(|own| self.qualified(own, "")).unwrap_or(*operator);
+                    let is_made = self.names.catalog().operator(*operator).is_some();
+                    let own = of_base_type(*oid, args).filter(|_| !is_made).or_else(|| Signature::of(*operator));
+                    if let Some(name) = own.and_then(|own| self.qualified(own)) {
+                        *operator = self.stand_in(name);
+                    }
                 }
+                ExprKind::Agg(call) => call.order.iter_mut().for_each(|key| self.qualify_sort_key(key)),
                 // The rupg library would write `???` for a user-defined type in a `regoperator`.
                 ExprKind::Const(value) if object_names::occur_in(expr.ty, value) => {
                     let facts = SessionSnapshot { schemas: self.schemas.to_vec(), ..SessionSnapshot::default() };
@@ -121,8 +144,8 @@ impl<'a> Display<'a> {
                     *value = object_names::printable(expr.ty, value, &runtime).into_owned();
                 }
                 ExprKind::ScalarArrayOp { func, any, args } => {
-                    let behind = if *any { " ANY" } else { " ALL" };
-                    if let Some(operator) = of_base_type(*func, args).and_then(|own| self.qualified(own, behind)) {
+                    if let Some(name) = self.array_operator(*func, args) {
+                        let operator = self.stand_in(format!("{name} {}{LIST}", if *any { "ANY" } else { "ALL" }));
                         // The array in `ANY (…)` or `ALL (…)` needs parentheses, but the deparser would not print them.
                         // So wrap the array in `COALESCE(…)`; `tidied` later removes the word COALESCE from the text.
                         let (mut args, form) = (std::mem::take(args), FuncForm::Operator(operator));
@@ -136,18 +159,68 @@ impl<'a> Display<'a> {
         });
     }
 
-    /// Returns the oid of a stand-in operator that deparses as `OPERATOR(schema.name)`, or `None` if the operator's
-    /// schema is on the search path.
-    fn qualified(&mut self, (namespace, name): (u32, &str), behind: &str) -> Option<u32> {
-        let schema = if namespace == PUBLIC { "public" } else { &self.names.catalog().schema(namespace)?.name };
-        if self.schemas.iter().any(|searched| searched == schema) {
-            return None;
+    /// Qualifies the operator of ORDER BY … USING, if it is a user's.
+    fn qualify_sort_key(&mut self, key: &mut SortGroup) {
+        let own = self.names.catalog().operator(key.operator).and_then(|made| Signature::of(made.oid));
+        if let Some(name) = own.and_then(|own| self.qualified(own)) {
+            key.operator = self.stand_in(name);
         }
-        let name = format!("OPERATOR({}.{name}){behind}", rupg_func::quote_identifier(schema));
-        if !self.operators.contains(&name) {
-            self.operators.push(name.clone());
+    }
+
+    /// Returns the text of the operator in `x op ANY (array)`, whose node has only the operator's `function`. Returns
+    /// `None` if the rupg library, which knows only the built-in operators, prints it correctly.
+    fn array_operator(&self, function: u32, args: &[Expr]) -> Option<String> {
+        let built_in = || Signature::of(builtin::operators().iter().find(|row| row.code == function)?.oid);
+        if let Some(own) = of_base_type(function, args).or_else(built_in) {
+            return self.qualified(own);
         }
-        self.operators.iter().position(|known| *known == name).map(stand_in)
+        let own = Signature::of(self.names.catalog().operators().find(|row| row.code == function)?.oid)?;
+        Some(self.qualified(own).unwrap_or_else(|| own.name.to_owned()))
+    }
+
+    /// Returns `OPERATOR(schema.name)`, or `None` if the name alone finds the operator under the search path.
+    fn qualified(&self, own: Signature) -> Option<String> {
+        let catalog = self.names.catalog();
+        let name_of = |namespace: u32| match namespace {
+            PUBLIC => Some("public"),
+            PG_CATALOG => Some("pg_catalog"),
+            _ => catalog.schema(namespace).map(|schema| schema.name.as_str()),
+        };
+        // A search path that does not list `pg_catalog` begins with it.
+        let rank = |namespace: u32| {
+            let listed = self.schemas.iter().position(|searched| Some(searched.as_str()) == name_of(namespace));
+            listed.map(|at| at + 1).or((namespace == PG_CATALOG).then_some(0))
+        };
+        let is_hidden = |place: usize| {
+            let mut rivals = builtin::operators_named(own.name).filter(|row| (row.left, row.right) == own.operands);
+            rivals.any(|row| rank(row.namespace).is_some_and(|other| other < place))
+        };
+        let schema = name_of(own.namespace).filter(|_| rank(own.namespace).is_none_or(is_hidden))?;
+        Some(format!("OPERATOR({}.{})", rupg_func::quote_identifier(schema), own.name))
+    }
+
+    /// Returns the oid of a stand-in operator that deparses as `name`.
+    fn stand_in(&mut self, name: String) -> u32 {
+        let place = self.operators.iter().position(|known| *known == name).unwrap_or(self.operators.len());
+        if place == self.operators.len() {
+            self.operators.push(name);
+        }
+        stand_in_oid(place)
+    }
+}
+
+/// What name lookup compares of an operator.
+#[derive(Clone, Copy)]
+struct Signature {
+    namespace: u32,
+    name: &'static str,
+    operands: (u32, u32),
+}
+
+impl Signature {
+    fn of(operator: u32) -> Option<Self> {
+        let row = builtin::operator_by_oid(operator)?;
+        Some(Signature { namespace: row.namespace, name: row.name, operands: (row.left, row.right) })
     }
 }
 
@@ -174,13 +247,14 @@ fn with_condition(trigger: Trigger, condition: String) -> NewTrigger {
 }
 
 /// Extension types such as `citext` have their own versions of some built-in operators. If this call uses one, as
-/// decided by the left operand's type, returns that operator's schema and name.
-fn of_base_type(function: u32, args: &[Expr]) -> Option<(u32, &'static str)> {
+/// decided by the left operand's type, returns that operator.
+fn of_base_type(function: u32, args: &[Expr]) -> Option<Signature> {
     let (base, _) = base_type::below(args.first()?.ty)?;
-    Some((builtin::type_by_oid(base)?.namespace, base_type::own_operator(function)?))
+    let (namespace, name) = (builtin::type_by_oid(base)?.namespace, base_type::own_operator(function)?);
+    Some(Signature { namespace, name, operands: (base, base) })
 }
 
 /// Removes the COALESCE keywords that were inserted only to make the deparser parenthesize an ANY or ALL list.
 pub(crate) fn tidied(text: &str) -> String {
-    text.replace(") ANY COALESCE(", ") ANY (").replace(") ALL COALESCE(", ") ALL (")
+    text.replace(&format!("{LIST} COALESCE("), " (")
 }

@@ -11,7 +11,11 @@ use super::{
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     compat::{merged_columns, wait_policy},
-    parse::{collate::Parentheses, parsed::parse},
+    parse::{
+        collate::Parentheses,
+        parsed::parse,
+        tokens::{Edits, Tokens},
+    },
     runtime::Runtime,
 };
 
@@ -27,10 +31,31 @@ pub(super) fn with_wait_policies(query: Query, text: &str, names: &AnalyzerCatal
 
 impl AnalyzerCatalog {
     /// Returns the plain text of a query, with this catalog's names. `columns` replace the names of its output columns.
-    pub(super) fn deparsed_query(
+    pub(super) fn deparsed_query(&self, query: Query, columns: &[String], facts: &SessionSnapshot) -> Result<String> {
+        // Add a second range table entry, so that the deparser qualifies every column, as PostgreSQL 15 does. It would
+        // keep a plain VALUES list from being shown as such.
+        let needs_second_entry = matches!(query.relations.as_slice(), [single] if {
+            let own_names = single.columns.iter().map(|column| &column.name);
+            let shown_names = query.targets.iter().enumerate().map(|(at, own)| columns.get(at).unwrap_or(&own.name));
+            single.values.is_none() || !own_names.eq(shown_names)
+        });
+        self.print(query, (columns, needs_second_entry), facts)
+    }
+
+    /// Returns the WHERE condition of a query over one table, in the format of an expression of that table.
+    pub(super) fn deparsed_condition(&self, query: Query, facts: &SessionSnapshot) -> Result<String> {
+        let text = self.print(query, (&[], false), facts)?;
+        let tokens = Tokens::new(&text);
+        let keyword = tokens.until(0, &["where"]);
+        let condition = &text[tokens.span(keyword..keyword + 1).end..];
+        // The lines of a subquery are indented by one level less than in a view.
+        Ok(unindented(condition.strip_prefix(' ').unwrap_or(condition)))
+    }
+
+    fn print(
         &self,
         mut query: Query,
-        columns: &[String],
+        (columns, needs_second_entry): (&[String], bool),
         facts: &SessionSnapshot,
     ) -> Result<String> {
         const HEAD: &str = "CREATE VIEW v AS ";
@@ -42,18 +67,21 @@ impl AnalyzerCatalog {
         let names = display.finish()?;
         let runtime = Runtime::naming(facts, &names);
         let only = only::mark(&mut query, &runtime)?;
-        // Add a second range table entry, so that the deparser qualifies every column, as PostgreSQL 15 does. It would
-        // keep a plain VALUES list from being shown as such.
-        if let [single] = query.relations.as_slice() {
-            let own_names = single.columns.iter().map(|column| &column.name);
-            let shown_names = query.targets.iter().enumerate().map(|(at, own)| columns.get(at).unwrap_or(&own.name));
-            if single.values.is_none() || !own_names.eq(shown_names) {
-                query.relations.push(single.clone());
-            }
+        if needs_second_entry {
+            query.relations.push(query.relations[0].clone());
         }
-        let text = only.write(rupg_func::view_statement(&query, "v", columns, &runtime)?);
+        let text = only.write(tidied(&rupg_func::view_statement(&query, "v", columns, &runtime)?));
         let text = names.completed_text(&text, Parentheses::All, &facts.schemas);
         let text = text.strip_prefix(HEAD).ok_or_else(|| Error::internal("a deparsed query has no text"))?;
-        names.with_aggregates(&markers::write(tidied(text)), &facts.schemas)
+        names.with_aggregates(&markers::write(text.to_owned()), &facts.schemas)
     }
+}
+
+/// Removes one level of indentation from each line of a deparsed text. Line breaks in constants stay as they are.
+fn unindented(text: &str) -> String {
+    let (tokens, mut edits) = (Tokens::new(text), Edits::default());
+    for gap in tokens.all.windows(2).map(|pair| pair[0].end..pair[1].start).filter(|gap| gap.len() > 1) {
+        edits.replace(gap.clone(), text[gap].replace("\n        ", "\n"));
+    }
+    edits.apply(text).unwrap_or_else(|| text.to_owned())
 }

@@ -150,6 +150,14 @@ impl Function {
         Ok((function, arguments))
     }
 
+    /// Fails with 0A000 for a built-in function that FlareDB does not implement.
+    pub fn check_exists(&self) -> Result<()> {
+        match self.body {
+            Body::Missing => Err(not_yet(&format!("function {}", signature(self.row)))),
+            _ => Ok(()),
+        }
+    }
+
     pub fn may_change_settings(&self) -> bool {
         matches!(self.body, Body::Routine(_)) && self.row.volatile == b'v'
     }
@@ -253,7 +261,7 @@ impl Function {
             }
             Body::SetKernel(kernel) => kernel(&self.frame(runtime), arguments),
             Body::Query(query) => rupg_exec::prepare(Query::clone(query), runtime)?.run_unchecked(arguments, runtime),
-            Body::Missing => Err(not_yet(&format!("function {}", signature(self.row)))),
+            Body::Missing => self.check_exists().map(|()| Vec::new()),
         };
         let value = |mut values: Vec<Value>| match &self.result_row {
             Some(shape) => Value::Record(Box::new(Record { values, ..shape.clone() })),

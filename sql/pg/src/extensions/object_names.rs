@@ -1,5 +1,5 @@
 //! The text forms of `regclass`, `regoperator` and `regoper`, for the objects that the rupg library names wrongly:
-//! system views, and the operators of user-defined types.
+//! system views, and the operators of user-defined types. Also that of `regtype` for the row type of any relation.
 //!
 //! rupg's output functions print a [`Value::Text`] as it is, whatever its type. So before rupg formats a value, each
 //! such oid in it is replaced by its name ([`printable`]).
@@ -39,7 +39,7 @@ pub(crate) fn occur_in_type(of: u32, catalog: Option<&Catalog>) -> bool {
 #[inline]
 pub(crate) fn occur_in(of: u32, value: &Value) -> bool {
     match value {
-        Value::Oid(_) => alias_type(of).is_some(),
+        Value::Oid(object) => alias_type(of).is_some() || (of == oid::REGTYPE && *object >= FIRST_NORMAL_OID),
         Value::Array(array) => {
             let items = array.values.iter().flatten();
             let mut items = items.take_while(|item| matches!(item, Value::Oid(_) | Value::Record(_) | Value::Array(_)));
@@ -85,7 +85,8 @@ fn substitute(of: u32, value: &mut Value, session: &dyn Session) {
                 oid::REGCLASS => regclass::output(*object, session),
                 _ => regoperator::output(of, *object, session),
             });
-            if let Some(name) = name {
+            let row_type = || regclass::row_type_name(*object, session).filter(|_| of == oid::REGTYPE);
+            if let Some(name) = name.or_else(row_type) {
                 *value = Value::Text(name);
             }
         }

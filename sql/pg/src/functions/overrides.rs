@@ -321,6 +321,8 @@ pub const SESSIONS: &[&str] = &[
     "pg_my_temp_schema",
     "pg_notify",
     "pg_opclass_is_visible",
+    "pg_operator_is_visible",
+    "pg_opfamily_is_visible",
     "pg_postmaster_start_time",
     "pg_relation_*",
     "pg_reload_conf",

@@ -155,6 +155,8 @@ fn parts<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
         Node::Constraint(it) => out.extend(&mut it.raw_expr),
         Node::IndexStmt(it) => out.extend(it.indexParams.iter_mut().flatten().chain(&mut it.whereClause)),
         Node::IndexElem(it) => out.extend(&mut it.expr),
+        Node::CreateStatsStmt(it) => out.extend(it.exprs.iter_mut().flatten()),
+        Node::StatsElem(it) => out.extend(&mut it.expr),
         Node::CallStmt(it) => out.extend(it.funccall.iter_mut().flat_map(|call| call.args.iter_mut().flatten())),
         other => children(other, out),
     }

@@ -41,6 +41,21 @@ pub(crate) fn output(oid: u32, session: &dyn Session) -> Option<String> {
     })
 }
 
+/// Returns the text form of a `regtype` that is the row type of a relation, or an array of it, if the statement's
+/// catalog has only that relation's name.
+pub(crate) fn row_type_name(of: u32, session: &dyn Session) -> Option<String> {
+    let catalog = session.catalog().filter(|catalog| catalog.type_by_oid(of).is_none())?;
+    let relation = oids::table_of_type(of).map(oids::oid_of).or(oids::object_of(of).map(oids::oid_of_relation))?;
+    let own = catalog.relation(relation)?;
+    let brackets =
+        if of == oids::row_type(relation) { "" } else { (of == oids::row_type_array(relation)).then_some("[]")? };
+    let schema = if own.namespace == oids::PUBLIC { "public" } else { &catalog.schema(own.namespace)?.name };
+    Some(match first_on_path(&own.name, session) == Some(relation) {
+        true => format!("{}{brackets}", quote_identifier(&own.name)),
+        false => format!("{}.{}{brackets}", quote_identifier(schema), quote_identifier(&own.name)),
+    })
+}
+
 fn is_system_name(name: &str) -> bool {
     super::all().iter().any(|known| known.name == name)
 }

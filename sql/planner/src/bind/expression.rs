@@ -90,9 +90,6 @@ impl Binder<'_, '_> {
         let relation = level.relations.get(var.relation);
         let value =
             relation.ok_or_else(|| SqlError::internal("a column of no relation"))?.attribute(var.attnum, source.ty)?;
-        if var.attnum == super::scope::XMIN && eval::as_column(&value).is_some() {
-            self.state.request.statement.check_xmin_uses()?;
-        }
         // Use the analyser's type for the column, which is more exact for extension types.
         let column = eval::as_column(&value).filter(|_| var.attnum > 0);
         Ok(column.map_or(value, |column| eval::column(column, source.ty, source.typmod)))

@@ -28,7 +28,7 @@ fn names(catalog: &CatalogSnapshot) -> SqlResult<AnalyzerCatalog> {
 /// with 42704 for an unknown collation, and with 42804 for a clause on such a type.
 fn resolve(catalog: &CatalogSnapshot, of: ColumnType, clause: Option<&RelationName>) -> SqlResult<Option<Collation>> {
     let parts = clause.map(|name| Vec::from_iter(name.schema.iter().chain([&name.name]).cloned()));
-    let schemas = catalog.searched().with_builtins(catalog.searched().schemas().map(str::to_owned).collect());
+    let schemas = catalog.searched().lookup_order();
     Ok(names(catalog)?.collation_for_column(of.pg_type.oid(), parts.as_deref(), &schemas)?)
 }
 

@@ -76,6 +76,7 @@ pub mod statistics;
 mod storage_parameters;
 pub mod stored_type;
 pub mod subscription;
+mod trial;
 pub mod truncate;
 pub mod type_name;
 pub mod typed_table;

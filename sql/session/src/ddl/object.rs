@@ -113,6 +113,8 @@ pub async fn define(
         None => change_objects(pending, &defined.changed, (&parsed, facts), [&before, &names])?,
     }
     check_remade(&pending.catalog, defined.changed.iter().copied().chain([id]))?;
+    let mut written = defined.changed.iter().filter(|_| parsed.replaces()).chain([&id]);
+    written.try_for_each(|id| super::trial::check(&pending.catalog, *id, &names, facts))?;
     let located = |message: pg::Error| match message.position().and_then(|at| sql.get(..at)) {
         Some(before) => notice(message).with_position(before.chars().count() as u32 + 1),
         None => notice(message),

@@ -3,7 +3,7 @@
 
 use std::{borrow::Cow, collections::BTreeSet};
 
-use rupg_analyze::{Env, Expr, Params, node};
+use rupg_analyze::{Env, Expr, ExprKind, Func, FuncForm, Params, node};
 use rupg_common::Result;
 use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::{ColumnRef, Equal, Node};
@@ -22,8 +22,9 @@ use crate::{
         dependencies::{PG_CLASS, PG_TYPE},
     },
     catalog::aliases,
+    extensions::{self, base_type},
     functions::overrides,
-    oids::oid_of,
+    oids::{object_of, oid_of},
     parse::{
         collate::{self, Parentheses},
         parsed::{name_of, not_yet, qualified, quoted},
@@ -190,6 +191,35 @@ impl AnalyzerCatalog {
         Ok(written.map_err(|error| error.with_position(None))?.map(|(mut text, _)| text.split_off(kind.prefix().len())))
     }
 
+    /// Names by id the overloads for `citext` that a query would call in place of built-in functions, such as `replace`.
+    /// A stored expression is evaluated with only the functions that it names so. `trees` are the analysed expressions
+    /// of `statement`. Returns `None` if there is no such call.
+    fn with_citext_overloads(
+        &self,
+        statement: &str,
+        trees: &[Expr],
+        facts: &SessionSnapshot,
+    ) -> Result<Option<String>> {
+        if !base_type::has_text(self.catalog()) {
+            return Ok(None);
+        }
+        let (mut source, mut is_changed) = (Source::new(statement)?, false);
+        for mut tree in trees.iter().cloned() {
+            base_type::retype_expression(&mut tree);
+            tree.find(0, &mut |part, _| {
+                let ExprKind::Func(Func { oid, form: FuncForm::Call, .. }) = &part.kind else { return None };
+                let (id, at) = (object_of(*oid).filter(|_| extensions::is_native(*oid))?, source.at(part.location?)?);
+                let own = self.object(id).filter(|own| facts.schemas.contains(&own.schema))?;
+                if source.name_end(at) == at && source.word(at) == own.name {
+                    source.replace(at, at, &qualified(&aliases::schema(id), &own.name));
+                    is_changed = true;
+                }
+                None::<()>
+            });
+        }
+        Ok(is_changed.then(|| source.finish()))
+    }
+
     fn rewrite_text(
         &self,
         id: Option<u32>,
@@ -218,6 +248,9 @@ impl AnalyzerCatalog {
         let runtime = Runtime::naming(&facts, &names);
         let mut collector = Collector::new(&runtime, catalog);
         let trees = collector.expressions(expressions, &from).map_err(|error| error.with_position(None))?;
+        if let Some(text) = names.with_citext_overloads(&statement, &trees, &facts)? {
+            return self.rewrite_text(id, (kind, &text[kind.prefix().len()..]), &facts, new);
+        }
         let mut rewriter = Rewriter::new(Source::new(&statement)?, collector.finish(), &runtime, [&names, new]);
         rewriter.is_of_table = true;
         let (mut bound, mut references) = rewriter.finish(&sites)?;

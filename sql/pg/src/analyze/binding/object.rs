@@ -17,12 +17,16 @@ use super::{
 use crate::{
     Address, AnalyzerCatalog, Object, ObjectKind, SessionSnapshot,
     catalog::aliases,
-    compat::view_writes::{with_writable_views, without_rules},
+    compat::{
+        row_lists,
+        view_writes::{with_writable_views, without_rules},
+    },
     oids,
     oids::{INLINE_CODE, PG_CATALOG, object_of, table_of},
     parse::{
         collate::{self, Parentheses},
         parsed::{parse, qualified, quoted},
+        tokens::{Edits, Tokens},
     },
     runtime::Runtime,
 };
@@ -75,6 +79,9 @@ impl AnalyzerCatalog {
 
     /// Returns a definition with the workarounds for the rupg library applied, and its user-defined casts written out.
     fn corrected_definition(&self, text: &str, facts: &SessionSnapshot) -> Result<String> {
+        let mut edits = Edits::default();
+        row_lists::spell_out(&Tokens::new(text), &mut edits);
+        let text = &*edits.apply(text).unwrap_or_else(|| text.to_owned());
         let Some(parsed) = parse(text)?.pop() else { return Ok(text.to_owned()) };
         let corrected = parsed.corrected(&[], || Runtime::naming(facts, self))?.map(|(corrected, _)| corrected);
         let written = self.with_casts(corrected.as_ref().unwrap_or(&parsed), &Params::default(), facts)?;

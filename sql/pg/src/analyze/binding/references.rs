@@ -205,6 +205,7 @@ impl<'a> Collector<'a> {
                 _ => break query.map_err(pg15::worded)?,
             }
         };
+        crate::analyze::trial::check_expressions(&query, self.runtime)?;
         query.targets.iter().for_each(|target| self.expression(&target.expr, &[&query]));
         Ok(query.targets.into_iter().map(|target| target.expr).collect())
     }

@@ -1,0 +1,278 @@
+//! Follows the values of `xmin` through a statement, to refuse the uses that take them for transaction ids.
+//!
+//! A value is *tainted* if it is a table's `xmin`, or is computed from one and is no truth value or count. The taint
+//! passes through subqueries, views, WITH queries, set operations, and the arguments and results of SQL functions. It
+//! ends where a value is stored in a table or in a variable of PL/pgSQL.
+
+use std::collections::BTreeMap;
+
+use rupg_analyze::{Expr, ExprKind, Func, Query, Relation, SortGroup, SubLinkKind, Var};
+use rupg_common::Result;
+use rupg_pgcatalog::builtin;
+use rupg_types::oid;
+
+use super::{
+    row_versions::{TRANSACTION_FUNCTIONS, XMIN},
+    sql_body::SqlBody,
+};
+use crate::{
+    AnalyzerCatalog, Runtime, Statement, oids,
+    parse::{parsed::not_yet, walk::clauses},
+    tree,
+};
+
+/// The deepest nesting of function calls that is followed. It bounds the stack.
+const MAX_CALL_DEPTH: usize = 16;
+
+/// For each column of a result, or each argument of a call: whether it is tainted.
+type Taints = Vec<bool>;
+
+impl Statement {
+    /// Fails with 0A000 if the statement orders values that come from a table's `xmin`, or reads them and asks for
+    /// transaction ids to compare them with.
+    pub fn check_xmin_uses(&self, runtime: &Runtime<'_>) -> Result<()> {
+        let follows_all_calls = self.calls_users() && has_xmin_in_definitions(self.names());
+        if !follows_all_calls && !self.reads_xmin() {
+            return Ok(());
+        }
+        runtime.activate();
+        let (calls, scope) = Default::default();
+        let mut flow = Flow { runtime, follows_all_calls, calls, depth: 0, scope, misuse: None };
+        flow.statement(&self.query, Vec::new());
+        let hint = "xmin identifies a row version. Compare it only with an earlier value of xmin.";
+        flow.misuse.map_or(Ok(()), |feature| Err(not_yet(&feature).with_hint(hint)))
+    }
+}
+
+/// Returns false if no function or view can read `xmin`. That spares most statements the analysis of function bodies.
+fn has_xmin_in_definitions(names: &AnalyzerCatalog) -> bool {
+    let has_word = |text: &String| text.as_bytes().windows(4).any(|word| word.eq_ignore_ascii_case(b"xmin"));
+    let catalog = names.catalog();
+    catalog.functions().any(|own| has_word(&own.src) || own.body.as_ref().is_some_and(|body| has_word(&body.text)))
+        || catalog.relations().filter_map(|own| own.view.as_ref()).any(|view| has_word(&view.text))
+}
+
+/// The tainted values that the expressions of one statement can read.
+#[derive(Default)]
+struct Scope {
+    parameters: Taints,
+    /// For each enclosing query, innermost last: the columns of its relations, and whether each is a user's table.
+    levels: Vec<Vec<(Taints, bool)>>,
+    /// The results of the WITH queries that write, by their number.
+    returned_rows: BTreeMap<usize, Taints>,
+    /// The work tables of recursive queries, by their number.
+    work_tables: BTreeMap<usize, Taints>,
+    /// The columns of the subquery whose ANY or ALL test is being visited.
+    tested_columns: Taints,
+    has_tainted_value: bool,
+}
+
+struct Flow<'a> {
+    runtime: &'a Runtime<'a>,
+    /// Whether a function may return a tainted value even if it gets none.
+    follows_all_calls: bool,
+    /// The results of the functions visited so far, by oid and arguments.
+    calls: BTreeMap<(u32, Taints), Taints>,
+    depth: usize,
+    scope: Scope,
+    /// The name of the unsupported feature, once one is found.
+    misuse: Option<String>,
+}
+
+fn is_set(taints: &[bool], at: usize) -> bool {
+    taints.get(at) == Some(&true)
+}
+
+fn union(one: &[bool], other: &[bool]) -> Taints {
+    (0..one.len().max(other.len())).map(|at| is_set(one, at) || is_set(other, at)).collect()
+}
+
+fn function_name(function: u32) -> &'static str {
+    tree::function(function).map_or("", |known| known.name)
+}
+
+/// Returns whether an expression depends on the order of its operands' values.
+fn orders_operands(expr: &Expr) -> bool {
+    let is_inequality = |function: u32| matches!(tree::operator(function), Some("<" | "<=" | ">" | ">="));
+    let is_range = |expr: &Expr| builtin::type_by_oid(expr.ty).is_some_and(|row| matches!(row.kind, b'r' | b'm'));
+    match &expr.kind {
+        ExprKind::Func(call) => is_inequality(call.oid) || is_range(expr) || call.args.iter().any(is_range),
+        ExprKind::ScalarArrayOp { func, .. } => is_inequality(*func),
+        kind => matches!(kind, ExprKind::MinMax { .. }),
+    }
+}
+
+impl Flow<'_> {
+    fn refuse_order(&mut self, is_tainted: bool) {
+        if is_tainted {
+            self.misuse.get_or_insert_with(|| "the order of xmin".to_owned());
+        }
+    }
+
+    fn statement(&mut self, query: &Query, parameters: Taints) -> Taints {
+        let outer = std::mem::replace(&mut self.scope, Scope { parameters, ..Scope::default() });
+        let result = self.query(query);
+        let mut functions = query.funcs.iter().filter_map(|oid| tree::function(*oid));
+        if std::mem::replace(&mut self.scope, outer).has_tainted_value
+            && let Some(function) = functions.find(|function| TRANSACTION_FUNCTIONS.contains(&function.body))
+        {
+            self.misuse = Some(format!("xmin of a table together with {}()", function.name));
+        }
+        result
+    }
+
+    /// Visits a query, and returns its result columns. For a write, those are the columns of RETURNING.
+    fn query(&mut self, query: &Query) -> Taints {
+        self.scope.levels.push(Vec::new());
+        for (number, cte) in query.ctes.iter().filter_map(|cte| Some((cte.write?, cte))) {
+            let rows = self.query(&cte.query);
+            self.scope.returned_rows.insert(number, rows);
+        }
+        self.add_relations(query);
+        // The analyser wraps a write's rows in a query that tests the table's constraints on the stored values.
+        let is_wrapper = matches!((&query.relations[..], &query.write), ([rows], Some(write))
+            if rows.oid == 0 && rows.name == write.name);
+        let mut taints = Vec::new();
+        if !is_wrapper {
+            taints.extend(query.exprs().into_iter().map(|expr| self.expr(expr)));
+        }
+        let mut keys = query.sort.iter().chain(query.windows.iter().flat_map(|window| &window.order));
+        self.refuse_order(keys.any(|key| is_set(&taints, key.target)));
+        self.scope.levels.pop();
+        // RETURNING is the first clause.
+        let parts = Vec::from_iter(clauses(query).map(|clause| self.query(clause)));
+        let own = || query.targets.iter().zip(taints).filter(|(target, _)| !target.junk).map(|(_, own)| own).collect();
+        parts.into_iter().next().unwrap_or_else(own)
+    }
+
+    /// Brings the query's relations into scope. Each input of a set operation stands for the operation's result.
+    fn add_relations(&mut self, query: &Query) {
+        loop {
+            let mut merged = Vec::new();
+            for relation in &query.relations {
+                let columns = self.relation(relation);
+                let is_table = relation.subquery.is_none() && relation.oid != 0 && !oids::is_system(relation.oid);
+                merged = union(&merged, &columns);
+                self.level().push((columns, is_table));
+            }
+            let Some(op) = &query.set_op else { return };
+            // A recursive query is visited again until the taint reaches no further column.
+            let known = op.work.map(|work| self.scope.work_tables.entry(work).or_default());
+            match known.filter(|known| union(known, &merged) != **known) {
+                Some(known) => *known = union(known, &merged),
+                None => return self.level().iter_mut().for_each(|(columns, _)| columns.clone_from(&merged)),
+            }
+            self.level().clear();
+        }
+    }
+
+    fn level(&mut self) -> &mut Vec<(Taints, bool)> {
+        self.scope.levels.last_mut().expect("a query is being visited")
+    }
+
+    fn relation(&mut self, relation: &Relation) -> Taints {
+        if let Some(subquery) = &relation.subquery {
+            return self.query(subquery);
+        }
+        if let Some(cte) = &relation.cte {
+            let returned = cte.write.and_then(|number| self.scope.returned_rows.get(&number));
+            return returned.or_else(|| self.scope.work_tables.get(&cte.work?)).cloned().unwrap_or_default();
+        }
+        let mut columns = Vec::new();
+        for row in relation.values.iter().flatten() {
+            columns = union(&columns, &Vec::from_iter(row.iter().map(|value| self.expr(value))));
+        }
+        for (call, width) in relation.function.iter().flat_map(|function| &function.calls) {
+            let fields = self.fields(call);
+            let whole = std::iter::repeat_n(fields.contains(&true), *width);
+            columns.extend(if fields.len() == *width { fields } else { whole.collect() });
+        }
+        columns
+    }
+
+    /// Visits an expression, and returns whether its value is tainted.
+    fn expr(&mut self, expr: &Expr) -> bool {
+        let is_tainted = self.fields(expr).contains(&true) && expr.ty != oid::BOOL;
+        self.scope.has_tainted_value |= is_tainted;
+        is_tainted
+    }
+
+    /// Visits an expression. Returns one taint for each field of a row whose fields are known, or else a single one.
+    fn fields(&mut self, expr: &Expr) -> Taints {
+        match &expr.kind {
+            ExprKind::Var(var) => return self.column(var),
+            ExprKind::Param(number) => return vec![is_set(&self.scope.parameters, number.wrapping_sub(1))],
+            ExprKind::SubColumn(at) => return vec![is_set(&self.scope.tested_columns, *at)],
+            ExprKind::FieldSelect(row, at) => {
+                let fields = self.fields(row);
+                return vec![is_set(&fields, if fields.len() == 1 { 0 } else { *at })];
+            }
+            ExprKind::SubLink(link) => {
+                let columns = self.query(&link.query);
+                let at = if let SubLinkKind::Multi { column, .. } = link.kind { column } else { 0 };
+                let is_tainted = is_set(&columns, at);
+                let outer = std::mem::replace(&mut self.scope.tested_columns, columns);
+                link.test.iter().for_each(|test| _ = self.expr(test));
+                self.scope.tested_columns = outer;
+                return vec![is_tainted];
+            }
+            ExprKind::Func(call) if let Some(result) = self.sql_function(call) => return result,
+            _ => {}
+        }
+        let operands = Vec::from_iter(expr.children().into_iter().map(|operand| self.expr(operand)));
+        let is_tainted = operands.contains(&true);
+        self.refuse_order(is_tainted && orders_operands(expr));
+        match &expr.kind {
+            ExprKind::Row(..) | ExprKind::JoinRow(_) => operands,
+            ExprKind::Agg(call) => self.aggregate(call.oid, &operands[call.direct.len()..], &call.order),
+            ExprKind::Window(call) => self.aggregate(call.oid, &operands, &[]),
+            // The operand of a simple CASE only chooses the result.
+            ExprKind::Case(case) => vec![operands[usize::from(case.arg.is_some())..].contains(&true)],
+            _ => vec![is_tainted],
+        }
+    }
+
+    fn column(&self, var: &Var) -> Taints {
+        let level = self.scope.levels.iter().rev().nth(var.levels_up);
+        match (level.and_then(|level| level.get(var.relation)), usize::try_from(var.attnum)) {
+            (Some((columns, _)), Ok(0)) => columns.clone(),
+            (Some((columns, _)), Ok(number)) => vec![is_set(columns, number - 1)],
+            (Some((_, is_table)), Err(_)) => vec![*is_table && var.attnum == XMIN],
+            (None, _) => Vec::new(),
+        }
+    }
+
+    fn aggregate(&mut self, function: u32, arguments: &[bool], order: &[SortGroup]) -> Taints {
+        let is_tainted = arguments.contains(&true);
+        self.refuse_order(is_tainted && matches!(function_name(function), "min" | "max"));
+        self.refuse_order(order.iter().any(|key| is_set(arguments, key.target)));
+        vec![is_tainted && function_name(function) != "count"]
+    }
+
+    /// Visits the call of an SQL function and its body, and returns the result columns. Returns `None` for any other
+    /// function. If the body cannot be analysed, the result is tainted like the arguments.
+    fn sql_function(&mut self, call: &Func) -> Option<Taints> {
+        let runtime = self.runtime;
+        let function = runtime.names()?.catalog().function(call.oid).filter(|own| own.lang == oids::SQL)?;
+        let arguments = rupg_analyze::expand_arguments(call).ok()?;
+        let taints = Vec::from_iter(arguments.iter().map(|argument| self.expr(argument)));
+        let (key, mut result) = ((call.oid, taints.clone()), vec![taints.contains(&true)]);
+        if self.calls.contains_key(&key) || self.depth == MAX_CALL_DEPTH || !(self.follows_all_calls || result[0]) {
+            return Some(self.calls.get(&key).cloned().unwrap_or(result));
+        }
+        // A recursive call finds this entry.
+        self.calls.insert(key.clone(), result.clone());
+        let types = Vec::from_iter(arguments.iter().take(function.argtypes.len()).map(|argument| argument.ty));
+        self.depth += 1;
+        if let Ok(SqlBody { script, .. }) = SqlBody::new(call.oid, runtime) {
+            for at in (0..script.statements.len()).filter(|at| script.planned(*at)) {
+                if let Ok(Some(query)) = script.analyze(runtime, &types, at) {
+                    result = self.statement(&query, taints.clone());
+                }
+            }
+        }
+        self.depth -= 1;
+        self.calls.insert(key, result.clone());
+        Some(result)
+    }
+}
