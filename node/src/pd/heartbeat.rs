@@ -278,6 +278,9 @@ impl Heartbeat {
                 if let Some(grant) = &answer.safe_point {
                     self.old_versions.granted(asked, grant);
                 }
+                if answer.may_replace {
+                    self.store.damage().allow_replacement();
+                }
                 if answer.removed {
                     self.must_end(self.removal_reason());
                 } else if let Err(reason) = self.drivers.version.learn(answer.version) {
@@ -346,6 +349,7 @@ impl Heartbeat {
             room: self.store.disk_room() as i32,
             cpu_percent,
             relayed_stores: links.filter(|link| link.relay.is_some()).map(|link| link.peer.0).collect(),
+            damaged: self.store.damage().is_set(),
             ..StoreStatus::default()
         };
         HeartbeatRequest {
@@ -356,6 +360,8 @@ impl Heartbeat {
             wall_ms: self.clock.wall_ms(),
             failures: self.steps.failures(),
             listen_ms: 0,
+            // After a failed read, the next full heartbeat tries again.
+            recovery_plans: if due.full { self.membership.recovery_plans().unwrap_or_default() } else { vec![] },
             safe_point: Some(self.old_versions.report()),
             stale: if due.full { replicas.iter().filter_map(orphan).collect() } else { vec![] },
         }

@@ -32,6 +32,8 @@ pub(super) struct StoreLiveness {
     neighbours: BTreeMap<StoreId, RemoteStore>,
     /// The other stores whose free disk space is below their reserve.
     full: Arc<BTreeSet<StoreId>>,
+    /// The stores that have damaged files, this one included.
+    damaged: BTreeSet<StoreId>,
     ticks: u32,
     /// When the last log sync completed.
     synced: Instant,
@@ -46,6 +48,7 @@ impl StoreLiveness {
         StoreLiveness {
             neighbours: BTreeMap::new(),
             full: Arc::default(),
+            damaged: BTreeSet::new(),
             ticks: 0,
             synced: now,
             targets: BTreeSet::new(),
@@ -73,13 +76,14 @@ impl StoreLiveness {
         self.neighbours.get(&store).map_or(DiskRoom::Enough, |neighbour| neighbour.room)
     }
 
-    /// Returns why another store takes no leadership, according to its last heartbeat.
-    pub(super) fn leadership_refusal(&self, store: StoreId) -> Option<String> {
-        let neighbour = self.neighbours.get(&store)?;
-        if neighbour.room != DiskRoom::Enough {
-            return Some(format!("the disk of {store} is below its reserve: it takes no leadership"));
-        }
-        neighbour.lacks_pd.then(|| format!("{store} cannot reach PD: it takes no leadership"))
+    /// Returns the stores from which store-level heartbeats are arriving.
+    pub(super) fn live_stores(&self) -> impl Iterator<Item = StoreId> {
+        self.neighbours.iter().filter(|(_, neighbour)| !neighbour.silent).map(|(store, _)| *store)
+    }
+
+    /// Returns whether another store has last reported that it cannot reach PD.
+    pub(super) fn reports_lacking_pd(&self, store: StoreId) -> bool {
+        self.neighbours.get(&store).is_some_and(|neighbour| neighbour.lacks_pd)
     }
 
     /// Returns whether all other stores have enough disk space. Every proposal calls this, so it must stay cheap.
@@ -92,11 +96,26 @@ impl StoreLiveness {
         Arc::clone(&self.full)
     }
 
+    /// Returns whether a store is known to have damaged files.
+    pub(super) fn is_damaged(&self, store: StoreId) -> bool {
+        self.damaged.contains(&store)
+    }
+
+    /// Records whether a store has damaged files.
+    pub(super) fn set_damaged(&mut self, store: StoreId, is_damaged: bool) {
+        if is_damaged {
+            self.damaged.insert(store);
+        } else {
+            self.damaged.remove(&store);
+        }
+    }
+
     /// Records another store's heartbeat. Returns whether that store is new or has restarted.
     fn heard(&mut self, now: Instant, beat: wire::StoreBeat) -> bool {
         let (store, room) = (StoreId(beat.store_id), beat.room());
         let neighbour = RemoteStore { boot_id: beat.boot_id, heard: now, silent: false, room, lacks_pd: beat.lacks_pd };
         let before = self.neighbours.insert(store, neighbour);
+        self.set_damaged(store, beat.damaged);
         if (room != DiskRoom::Enough) != self.full.contains(&store) {
             let full = Arc::make_mut(&mut self.full);
             if room == DiskRoom::Enough {
@@ -142,6 +161,7 @@ impl StoreCore {
             boot_id: self.config.boot_id,
             room: self.room as i32,
             lacks_pd: self.beats.lacks_pd,
+            damaged: self.beats.is_damaged(self.config.store),
         };
         let message = wire::RaftMessage { beat: Some(beat), ..wire::RaftMessage::default() };
         out.messages.extend(self.beats.targets.iter().map(|store| (*store, message.clone())));

@@ -260,6 +260,8 @@ impl StoreCore {
             Event::SnapshotTaken(region) => self.snapshot_taken(region, out),
             Event::DiskFree(bytes) => self.disk_free(bytes),
             Event::LacksPd(lacks_pd) => self.set_lacks_pd(lacks_pd),
+            Event::Damaged => self.beats.set_damaged(self.config.store, true),
+            Event::Unreadable(region) => self.hand_over_unreadable(now, region),
             Event::Resolve(ts, regions) => self.resolve(now, ts, &regions, out),
         }
     }
@@ -288,7 +290,7 @@ impl StoreCore {
             return out.replies.push((ticket, RequestOutcome::Admin(Err(AdminError::Refused(why)))));
         }
         if let AdminChange::Transfer(to) = request.change
-            && let Some(why) = self.beats.leadership_refusal(to)
+            && let Some(why) = self.leadership_refusal(to)
         {
             return out.replies.push((ticket, RequestOutcome::Admin(Err(AdminError::Refused(why)))));
         }
@@ -347,6 +349,7 @@ impl StoreCore {
             apply,
             leader_applies,
             room: self.room,
+            lost_log: out.lost_log,
             ..Effects::default()
         };
         out.needed.into_iter().for_each(|store| self.spares.was_needed(store));

@@ -22,6 +22,7 @@ use crate::{
     },
     cluster::{
         Cluster, Settings, SystemUnderTest,
+        damage::{self, FileDamage},
         nodes::{HASTY_GC, KvOnly, Nodes},
         stores::Stores,
     },
@@ -139,6 +140,8 @@ pub enum Kind {
     Feed,
     /// The change feed's workload ([`Kind::Feed`]) on the cluster of [`Kind::Rebalance`], whose regions PD changes.
     FeedRebalance,
+    /// The bank workload ([`Kind::Bank`]) on nodes whose files get damaged, so that their stores are replaced.
+    Damage,
     /// The bank workload on nodes that use relays. After the usual faults, links fail for long, and the connected
     /// majority must go on committing.
     Links,
@@ -187,6 +190,7 @@ pub const KINDS: &[Kind] = &[
     Kind::Starved,
     Kind::Feed,
     Kind::FeedRebalance,
+    Kind::Damage,
     Kind::Links,
     Kind::LinksOfFive,
 ];
@@ -201,6 +205,7 @@ impl Kind {
             Kind::FollowerRead | Kind::LargeTxn | Kind::ColumnBlocks => (faults::USUAL.to_vec(), TORMENT),
             Kind::Append | Kind::AppendSnapshot | Kind::AppendCommitted => (faults::USUAL.to_vec(), TORMENT),
             Kind::Links | Kind::LinksOfFive => (faults::USUAL.to_vec(), TORMENT / 5),
+            Kind::Damage => (damage::OTHER_FAULTS.to_vec(), TORMENT * 2),
             Kind::AppendContended => (faults::DELAYS.to_vec(), TORMENT),
             Kind::Rebalance => ([faults::USUAL, &[Fault::Exile]].concat(), TORMENT * 2),
             Kind::FeedRebalance => ([faults::USUAL, &[Fault::Exile]].concat(), TORMENT),
@@ -290,6 +295,7 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
             perform(kind, world.clone(), nodes, Arc::new(Bank::default()))
         }
         Kind::ColumnBlocks => perform(kind, world.clone(), nodes(&world), Arc::new(Blocks::default())),
+        Kind::Damage => damage_files(&world, settings),
         Kind::Feed | Kind::FeedRebalance => follow_feed(kind, &world, settings),
         Kind::Links | Kind::LinksOfFive => fail_links(kind, &world, settings),
         Kind::RowLock => perform(kind, world.clone(), nodes(&world), Arc::new(RowLockWorkload::default())),
@@ -345,6 +351,13 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
     }
 }
 
+/// Runs the bank workload on a cluster in which PD rebuilds the replicas of damaged stores.
+fn damage_files(world: &World, settings: &Settings) -> Report {
+    let nodes = Nodes::cluster_with(world.clone(), NODES, settings.clone(), KvOnly, hasty());
+    FileDamage::start(nodes.clone(), Kind::Damage.torment().1);
+    perform(Kind::Damage, world.clone(), nodes, Arc::new(Bank::default()))
+}
+
 /// Runs the change feed's workload on a cluster whose GC lets a consumer lag for some seconds.
 fn follow_feed(kind: Kind, world: &World, settings: &Settings) -> Report {
     let rules = stale_reads::rules();
@@ -387,7 +400,7 @@ fn perform_with<S: SystemUnderTest>(
     let (done, torment) = (Arc::new(AtomicBool::new(false)), kind.torment());
     let limit = torment.1 + kind.patience();
     let (nodes, pd_changes, last_blow) =
-        (kind.nodes(), kind.nodes() > NODES || kind == Kind::Links, kind == Kind::Stores);
+        (kind.nodes(), kind.nodes() > NODES || matches!(kind, Kind::Damage | Kind::Links), kind == Kind::Stores);
     let play =
         Scenario { world: world.clone(), cluster: cluster.clone(), workload, torment, nodes, pd_changes, last_blow };
     let noted = done.clone();
