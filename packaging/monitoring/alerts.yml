@@ -11,6 +11,22 @@ groups:
           summary: "{{ $labels.instance }} does not answer."
           description: Look at its log. Exit code 74 means that its disk failed.
 
+      - alert: FlareDBNodeNotReady
+        expr: flaredb_up == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} runs but does not serve."
+          description: Its /readyz gives the reason, such as being cut off from the other nodes.
+
+      - alert: FlareDBLinkFailed
+        expr: flaredb_link_relayed > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The link from {{ $labels.instance }} to store {{ $labels.store }} is down or slow."
+          description: Another node relays its traffic. Look at the network between the two.
+
       - alert: FlareDBNoPlacementDriver
         expr: count by (job) (up{job="flaredb"}) unless count by (job) (flaredb_pd_regions)
         for: 2m
@@ -49,6 +65,20 @@ groups:
         annotations:
           summary: "PD on {{ $labels.instance }} has found replicas that differ."
           description: Nothing is repaired automatically. Its log names the region. The alert lasts until PD moves or restarts.
+
+      - alert: FlareDBStoreDamaged
+        expr: flaredb_store_damaged > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a damaged file."
+          description: Its store is rebuilt as soon as all other nodes are up. Its log names the file.
+
+      - alert: FlareDBStoreReplaced
+        expr: flaredb_store_replaced_timestamp_seconds > 0 and time() - flaredb_store_replaced_timestamp_seconds < 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has replaced a damaged store within the last day."
+          description: Check its disk and memory. The folder damaged in its data directory has the reason.
 
       - alert: FlareDBDiskFilling
         expr: flaredb_disk_available_bytes / flaredb_disk_capacity_bytes < 0.15

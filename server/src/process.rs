@@ -20,17 +20,18 @@ use std::{
 use anyhow::Context;
 use columnar::{Limits, RowScan};
 use kv::Clock;
-use node::{DiskProbe, DiskSpace, Drivers, Node, NodeConfig, StoreThreads};
+use node::{DiskProbe, DiskSpace, Drivers, Node, NodeConfig, StoreThreads, links::LinkMonitor};
 use parking_lot::Mutex;
 use platform::{
     background,
     channels::Channels,
     clock::{SystemClock, Tasks, cpu_probe},
     data_dir::DataDir,
+    relay::Routes,
     tls::Tls,
 };
 use proto::{StoreId, wire::ClusterStatusResponse};
-use raftstore::{StoreConfig, engine::rocks::RocksEngine, log::files::FileLog};
+use raftstore::StoreConfig;
 use session::{Gateway, GatewayConfig};
 use table::spill::SpillSpace;
 use tokio::{net::TcpListener, sync::watch};
@@ -42,12 +43,9 @@ use crate::{
     http,
     pgwire::{ListenerConfig, Phase, SqlListener},
     preauth_limit,
-    rpc::{client::GrpcRpc, server, services::Services, streams::RaftStreams},
+    rpc::{client::GrpcRpc, links::GrpcLinks, server, services::Services, streams::RaftStreams},
+    storage::{self, Storage},
 };
-
-/// The node reports itself as not ready if PD has not renewed its catalog lease for this long. The time is long enough
-/// for a PD election.
-const LEASE_AGE_MAX: Duration = Duration::from_millis(4500);
 
 /// PostgreSQL's default of `superuser_reserved_connections`.
 const RESERVED_CONNECTIONS: usize = 3;
@@ -64,9 +62,6 @@ const UPGRADE_ATTEMPTS: u32 = 20;
 /// The pause between attempts to load the catalog while PD is unavailable.
 const GATEWAY_AGAIN_AFTER: Duration = Duration::from_millis(500);
 
-/// The exit code after a disk failure, when acknowledged data may be missing: EX_IOERR of sysexits.
-const DISK_FAILED: i32 = 74;
-
 /// A running node, with its ports, tasks and settings.
 pub struct Server {
     /// The database node that this process hosts: its store, its kv service and, if elected, PD.
@@ -80,6 +75,7 @@ pub struct Server {
     /// Spawns and tracks the node's background tasks.
     pub tasks: Tasks,
     threads: Arc<StoreThreads>,
+    routes: Arc<Routes>,
     stopping: watch::Sender<bool>,
     /// The node's certificate.
     pub tls: Option<Arc<Tls>>,
@@ -88,7 +84,8 @@ pub struct Server {
     /// The columnar query engine, and the `SpillSpace` that gives queries their working memory and temporary files.
     /// Both are stored here until the node's SQL layer starts.
     engines: (columnar::Engine, SpillSpace),
-    _data_dir: Arc<DataDir>,
+    /// The data directory and its engines.
+    pub storage: Storage,
 }
 
 struct Ports {
@@ -105,12 +102,7 @@ fn reserved_connections(settings: &NodeSettings) -> usize {
 impl Server {
     /// Opens the data directory and the ports, without joining a cluster yet. Must be called on a tokio runtime.
     pub async fn open(settings: NodeSettings) -> anyhow::Result<Arc<Server>> {
-        let tls = settings.security.node_tls.clone().map(Tls::open).transpose().context("--certs-dir")?;
-        if let Some(tls) = &tls {
-            let address = &settings.advertise;
-            tls.serve_as_node(address)
-                .with_context(|| format!("--certs-dir: other nodes would refuse node.crt at {address}"))?;
-        }
+        let tls = node_tls(&settings)?;
         let sql_tls = if settings.security.sql_tls == settings.security.node_tls {
             tls.clone()
         } else {
@@ -131,15 +123,16 @@ impl Server {
             sql: bind("--sql-listen", settings.sql_listen).await?,
             http: bind("--http-listen", settings.http_listen).await?,
         };
-        let (tasks, channels) = (Tasks::default(), Arc::new(Channels::new(tls.clone())));
+        let (tasks, routes) = (Tasks::default(), Arc::<Routes>::default());
+        let channels = Arc::new(Channels::with_routes(tls.clone(), routes.clone()));
         let streams = Arc::new(RaftStreams::new(channels.clone(), tasks.clone()));
         let console = Arc::new(Console::new(channels.clone()));
-        let engine = Arc::new(RocksEngine::open(&data_dir.state(), settings.memory.rocks())?);
-        let log = Arc::new(FileLog::open(&data_dir.log())?);
+        let storage = Storage::open(data_dir.clone(), &settings)?;
+        let (engine, log) = (storage.engine.clone(), storage.log.clone());
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let disk = disk_probe(settings.data_dir.clone()).context("asking how much room the disk has")?;
         let threads =
-            StoreThreads::new(engine.clone(), log.clone(), clock.clone(), disk.clone(), Arc::new(disk_failed));
+            StoreThreads::new(engine.clone(), log.clone(), clock.clone(), disk.clone(), storage.failure_callback());
         let threads = Arc::new(threads);
         let drivers = Drivers {
             engine,
@@ -147,6 +140,7 @@ impl Server {
             runner: threads.clone(),
             rpc: Arc::new(GrpcRpc::new(channels, tasks.clone())),
             frames: streams.clone(),
+            links: Some(LinkMonitor::new(Arc::new(GrpcLinks::new(tls.clone(), routes.clone())), clock.clone())),
             clock,
             spawn: Arc::new(tasks.clone()),
             scan: Some(Arc::new(RowScan::default())),
@@ -165,10 +159,11 @@ impl Server {
             streams,
             tasks,
             threads,
+            routes,
             stopping: watch::Sender::new(false),
             settings,
             engines,
-            _data_dir: data_dir,
+            storage,
         });
         server.clone().serve(ports);
         Ok(server)
@@ -197,8 +192,9 @@ impl Server {
     }
 
     /// Joins an existing cluster or bootstraps a new one, and loads the catalog. Returns once the node serves SQL.
-    pub async fn start(&self) -> anyhow::Result<()> {
+    pub async fn start(self: &Arc<Self>) -> anyhow::Result<()> {
         self.node.start().await?;
+        self.tasks.run("data directory", storage::keep_up(Arc::downgrade(self)));
         if let Some(service) = self.node.kv_service() {
             service.serve_vectors(Arc::new(hnsw::Hnsw));
         }
@@ -230,8 +226,8 @@ impl Server {
             reserved_connections: reserved_connections(settings),
             trusts_until_password: settings.security.insecure,
         });
-        let (address, tls) = (settings.advertise.clone(), self.tls.clone());
-        let backups = crate::backup::Scheduler { gateway: Arc::downgrade(&gateway), address, tls };
+        let (address, tls, routes) = (settings.advertise.clone(), self.tls.clone(), self.routes.clone());
+        let backups = crate::backup::Scheduler { gateway: Arc::downgrade(&gateway), address, tls, routes };
         backups.start(self.stopping.subscribe()).context("starting the thread for scheduled backups")?;
         if !settings.security.insecure && gateway.awaits_first_password() {
             self.explain_first_password();
@@ -259,11 +255,14 @@ impl Server {
 
     /// Whether the node serves SQL clients, or why not.
     pub fn readiness(&self) -> Result<(), &'static str> {
-        let gateway = self.sql_listener.gateway.get().ok_or("starting: this node has not found its cluster yet")?;
+        let gateway = self.sql_listener.gateway.get().ok_or_else(|| match self.node.is_rebuilding() {
+            true => "damaged: this node's store is replaced once the other nodes have a quorum",
+            false => "starting: this node has not found its cluster yet",
+        })?;
         if self.sql_listener.phase() != Phase::Serving {
             return Err("draining: this node is about to stop");
         }
-        if gateway.lease_age().is_none_or(|age| age > LEASE_AGE_MAX) {
+        if gateway.check_connected().is_err() {
             return Err("cut off: PD has not renewed this node's catalog lease");
         }
         self.sql_listener.readiness()?;
@@ -297,6 +296,17 @@ impl Server {
         self.stopping.send_replace(true);
         self.threads.stop();
     }
+}
+
+/// Loads the node's certificate, if it has one, and checks that the other nodes will accept it.
+fn node_tls(settings: &NodeSettings) -> anyhow::Result<Option<Arc<Tls>>> {
+    let tls = settings.security.node_tls.clone().map(Tls::open).transpose().context("--certs-dir")?;
+    if let Some(tls) = &tls {
+        let address = &settings.advertise;
+        tls.serve_as_node(address)
+            .with_context(|| format!("--certs-dir: other nodes would refuse node.crt at {address}"))?;
+    }
+    Ok(tls)
 }
 
 /// Creates the columnar engine, and the space in which queries spill to disk. If a process hosts several nodes, all use
@@ -368,10 +378,4 @@ fn disk_probe(path: std::path::PathBuf) -> std::io::Result<DiskProbe> {
         }
         last.0
     }))
-}
-
-fn disk_failed(reason: String) {
-    tracing::error!(reason, "the store can't go on, the process ends");
-    eprintln!("flaredb: the store can't go on: {reason}");
-    std::process::exit(DISK_FAILED);
 }

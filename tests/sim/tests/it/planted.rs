@@ -53,6 +53,11 @@ fn cutting_the_log_above_the_synced_state_is_found() {
 }
 
 #[test]
+fn a_cut_log_that_votes_is_found() {
+    must_be_found(Kind::Damage, 10, Bug::Store(Store::CutLogVotes));
+}
+
+#[test]
 fn an_apply_in_two_halves_is_found() {
     must_be_found(Kind::Stores, 50, Bug::Store(Store::TornApply));
 }
@@ -95,6 +100,11 @@ fn sleeping_through_a_leaders_restart_is_found() {
 #[test]
 fn leading_on_a_full_disk_is_found() {
     must_be_found(Kind::Register, 10, Bug::Store(Store::LeadOnFullDisk));
+}
+
+#[test]
+fn leading_without_pd_is_found() {
+    must_be_found(Kind::Links, 20, Bug::Store(Store::LeadWithoutPd));
 }
 
 #[test]

@@ -108,6 +108,11 @@ fn strong_namespaces_are_linearizable() {
 }
 
 #[test]
+fn damaged_stores_are_replaced_and_lose_nothing() {
+    suite_of(Kind::Damage, seeds(), &["logs cut", "blocks damaged", "stores replaced with PD's consent", "transfers"]);
+}
+
+#[test]
 fn money_is_neither_made_nor_lost() {
     suite(
         Kind::Bank,
@@ -129,6 +134,27 @@ fn money_is_neither_made_nor_lost() {
             "cached gets at followers",
         ],
     );
+}
+
+#[test]
+fn a_connected_majority_commits_while_links_fail() {
+    let wanted = [
+        "links cut one way for long",
+        "links cut both ways for long",
+        "slow links",
+        "lossy links",
+        "links cut without a relay",
+        "deaf nodes",
+        "mute nodes",
+        "moves of PD to a failed link",
+        "messages relayed",
+    ];
+    suite_of(Kind::Links, seeds(), &wanted);
+}
+
+#[test]
+fn a_connected_majority_of_five_nodes_commits_while_links_fail() {
+    suite_of(Kind::LinksOfFive, seeds() * 2 / 5, &["messages relayed"]);
 }
 
 #[test]
