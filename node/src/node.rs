@@ -15,12 +15,14 @@ use proto::{
     ClusterId, PD_REGION, StoreId,
     wire::{
         self, AcceptRequest, AcceptResponse, FoundingRecord, HeartbeatRequest, HeartbeatResponse, KvRequest,
-        KvResponse, PdRequest, PdResponse, ProbeRequest, ProbeResponse, RaftFrame, RegionError, RegionStatus,
-        SnapshotHead, VerifyRequest, VerifyResponse,
+        KvResponse, PdRequest, PdResponse, PingRequest, PingResponse, ProbeRequest, ProbeResponse, RaftFrame,
+        RegionError, RegionStatus, SnapshotHead, VerifyRequest, VerifyResponse,
     },
 };
 use raftstore::{
-    BootError, ReplicaStatus, StoreConfig, StoreCore, StoreHandle, bootstrap, engine::Engine, log::LogEngine,
+    BootError, ReplicaStatus, StoreConfig, StoreCore, StoreHandle, bootstrap,
+    engine::{Engine, EngineError},
+    log::LogEngine,
     snapshot::SnapshotReceiver,
 };
 use tokio::sync::watch;
@@ -34,6 +36,7 @@ use crate::{
     gc::{GcCounts, OldVersions, coordinator::GcCoordinator as GcRounds},
     identity::{Identity, UUID_LEN},
     kv_rpc::KvRpc,
+    links::{LinkMonitor, LinkStatus, Peers},
     load::LoadMeter,
     membership::FoundingOutcome,
     operator_steps::StepRunner,
@@ -43,6 +46,7 @@ use crate::{
         role::{PdBootstrap, PdRole},
     },
     region_size::RegionSizes,
+    replacement,
     verify::{
         Verifier,
         answer::answer,
@@ -106,6 +110,8 @@ pub struct Drivers {
     pub rpc: Arc<dyn NodeRpc>,
     /// Sends Raft messages and snapshots to other nodes.
     pub frames: Arc<dyn FrameSender>,
+    /// Routes around failed links. With `None`, all traffic is direct, and the store keeps its leaders without PD.
+    pub links: Option<Arc<LinkMonitor>>,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
     /// Spawns this node's background tasks.
@@ -133,6 +139,17 @@ pub enum StartError {
     /// The node cannot start until an administrator intervenes. The string is the reason.
     #[error("{0}")]
     Refused(String),
+}
+
+impl StartError {
+    /// Returns whether the store's files are damaged, so that the store must be replaced.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            StartError::Boot(error) => error.is_damage(),
+            StartError::Founding(error) => matches!(error, FoundingError::Engine(EngineError::Corrupt(_))),
+            StartError::Refused(_) => false,
+        }
+    }
 }
 
 /// A node of the cluster: its store, and its PD and KV services. Its methods handle the requests that other nodes send
@@ -213,6 +230,13 @@ impl Node {
         let record = self.membership.record().ok_or_else(no_record)?;
         let regions = record::regions(&record).map_err(StartError::Refused)?;
         let pd = self.find_pd(&record, &regions[0])?;
+        let cluster = ClusterId(record.cluster_id);
+        if let Some(links) = self.drivers.links.clone() {
+            // A new node may need a relay to register with PD.
+            let peers =
+                Peers { cluster, own_address: self.config.address.clone(), book: self.book.clone(), pd: pd.clone() };
+            self.drivers.spawn.spawn(Box::pin(links.run(peers, self.drivers.spawn.clone())));
+        }
         let store = match founded {
             FoundingOutcome::As(store) => {
                 let founded = Some(wire::ClusterVersion::at(record.cluster_version));
@@ -225,7 +249,7 @@ impl Node {
         bootstrap(&*engine, &*log, store, &regions)?;
         let store_config = StoreConfig { store, boot_id: self.membership.boot_id(), ..self.config.store.clone() };
         let (core, handle) = StoreCore::open(store_config, engine, log, self.drivers.clock.clone())?;
-        let cluster = ClusterId(record.cluster_id);
+        self.drivers.links.iter().for_each(|links| links.set_store(handle.clone()));
         let sender = Sender { cluster, store, uuid: self.membership.uuid(), boot_id: self.membership.boot_id() };
         let envelopes = FrameTransport::new(sender.clone(), self.book.clone(), self.drivers.frames.clone());
         let running = self.assemble(cluster, sender, record, regions, handle.clone(), pd)?;
@@ -256,7 +280,7 @@ impl Node {
     /// Registers this node with PD as a new store, and returns the assigned store id. Retries while PD is unavailable.
     async fn register(&self, pd: &PdClient) -> Result<StoreId, StartError> {
         loop {
-            match pd.register(self.record(0)).await {
+            match pd.register(self.record(0), self.membership.predecessors()).await {
                 Ok(registered) => {
                     self.drivers.version.learn(registered.version).map_err(StartError::Refused)?;
                     let store = StoreId(registered.store_id);
@@ -300,6 +324,7 @@ impl Node {
         let origin = PdBootstrap {
             cluster,
             founded_version: record.cluster_version,
+            recovery_plans: self.membership.recovery_plans().map_err(FoundingError::Engine)?,
             founders: record.founders,
             founded,
             rules: self.config.rules.clone(),
@@ -401,6 +426,10 @@ impl Node {
         self.drivers.spawn.spawn_bulk(Box::pin(running.old_versions.clone().run()));
         self.drivers.spawn.spawn(Box::pin(running.kv_rpc.service.clone().keep_resolving()));
         self.drivers.spawn.spawn(Box::pin(self.clone().look_around()));
+        if self.is_rebuilding() {
+            let (membership, pd, clock) = (self.membership.clone(), running.pd.clone(), self.drivers.clock.clone());
+            self.drivers.spawn.spawn(Box::pin(replacement::remove_predecessors(membership, pd, clock)));
+        }
     }
 
     /// Probes the `--join` addresses to learn the other nodes' current addresses. Stops this node if one of those nodes
@@ -481,9 +510,26 @@ impl Node {
     pub fn store(&self) -> Option<StoreId> {
         self.running.get().map(|r| r.sender.store)
     }
+    /// Returns what a successor of this node's store would need to join the cluster; `None` until the store runs.
+    pub fn identity(&self) -> Result<Option<wire::StoreIdentity>, EngineError> {
+        let version = Some(self.drivers.version.current());
+        Ok(self.membership.identity()?.map(|identity| wire::StoreIdentity { version, ..identity }))
+    }
+    /// Whether this node's store replaces a damaged one, whose replicas are not all rebuilt yet.
+    pub fn is_rebuilding(&self) -> bool {
+        !self.membership.predecessors().is_empty()
+    }
     /// The build of this node, and the cluster version that it knows.
     pub fn version(&self) -> &crate::NodeVersion {
         &self.drivers.version
+    }
+    /// Returns the state of this node's link to each other store.
+    pub fn links(&self) -> Vec<LinkStatus> {
+        self.drivers.links.iter().flat_map(|links| links.statuses()).collect()
+    }
+    /// Returns whether `address` is the gRPC address of a store of this cluster.
+    pub fn is_store_address(&self, address: &str) -> bool {
+        self.book.stores().into_iter().any(|store| self.book.address(store).as_deref() == Some(address))
     }
     /// The size and the free space of the store's disk.
     pub fn disk_space(&self) -> crate::DiskSpace {
@@ -565,6 +611,11 @@ impl Node {
     /// record).
     pub fn accept(&self, request: AcceptRequest) -> AcceptResponse {
         self.membership.accept(request)
+    }
+
+    /// Answers another node's ping with the state of this node's links.
+    pub fn ping(&self, request: &PingRequest) -> PingResponse {
+        self.drivers.links.as_ref().map(|links| links.ping(request)).unwrap_or_default()
     }
 
     /// Answers a PD request, or refuses it if this node is not PD.

@@ -46,6 +46,10 @@ pub enum Feature {
     MixedForeignKeys,
     /// Change feeds, replication slots, subscriptions and scheduled backups with their change log.
     LogicalReplication,
+    /// ALTER SYSTEM for settings other than those of logging and tracing.
+    SystemDefaults,
+    /// The data directory's record of synced files. A start relies on it only when no older build can have run.
+    SyncLedger,
 }
 
 impl Feature {
@@ -61,6 +65,8 @@ impl Feature {
             | Feature::ExtensionTypes
             | Feature::RowVersions
             | Feature::MixedForeignKeys
+            | Feature::SystemDefaults
+            | Feature::SyncLedger
             | Feature::LogicalReplication => 3,
         }
     }
@@ -69,7 +75,7 @@ impl Feature {
     pub fn name(self) -> &'static str {
         match self {
             Feature::HashShardedIndexes => "a hash-sharded index",
-            Feature::SystemSettings => "ALTER SYSTEM for this setting",
+            Feature::SystemSettings | Feature::SystemDefaults => "ALTER SYSTEM for this setting",
             Feature::NamespaceGrants => "a grant on a KV namespace",
             Feature::Collations => "a collation",
             Feature::ExclusionConstraints => "an exclusion constraint",
@@ -77,6 +83,7 @@ impl Feature {
             Feature::RowTypeColumns => "a column of a row type",
             Feature::ExtendedObjects => "this kind of object",
             Feature::ExtensionTypes => "a type of this extension",
+            Feature::SyncLedger => "the sync ledger",
             Feature::RowVersions => "the system column xmin",
             Feature::MixedForeignKeys => "a foreign key between these types",
             Feature::LogicalReplication => "logical replication or a backup schedule",

@@ -24,6 +24,7 @@ struct RemoteStore {
     heard: Instant,
     silent: bool,
     room: DiskRoom,
+    lacks_pd: bool,
 }
 
 /// The liveness and disk space of other stores, and the time of the last local log sync.
@@ -31,11 +32,15 @@ pub(super) struct StoreLiveness {
     neighbours: BTreeMap<StoreId, RemoteStore>,
     /// The other stores whose free disk space is below their reserve.
     full: Arc<BTreeSet<StoreId>>,
+    /// The stores that have damaged files, this one included.
+    damaged: BTreeSet<StoreId>,
     ticks: u32,
     /// When the last log sync completed.
     synced: Instant,
     /// The stores that share a region with this one; recomputed once per election timeout.
     targets: BTreeSet<StoreId>,
+    /// Whether this store cannot reach PD although its peers can.
+    pub(super) lacks_pd: bool,
 }
 
 impl StoreLiveness {
@@ -43,9 +48,11 @@ impl StoreLiveness {
         StoreLiveness {
             neighbours: BTreeMap::new(),
             full: Arc::default(),
+            damaged: BTreeSet::new(),
             ticks: 0,
             synced: now,
             targets: BTreeSet::new(),
+            lacks_pd: false,
         }
     }
 
@@ -69,6 +76,16 @@ impl StoreLiveness {
         self.neighbours.get(&store).map_or(DiskRoom::Enough, |neighbour| neighbour.room)
     }
 
+    /// Returns the stores from which store-level heartbeats are arriving.
+    pub(super) fn live_stores(&self) -> impl Iterator<Item = StoreId> {
+        self.neighbours.iter().filter(|(_, neighbour)| !neighbour.silent).map(|(store, _)| *store)
+    }
+
+    /// Returns whether another store has last reported that it cannot reach PD.
+    pub(super) fn reports_lacking_pd(&self, store: StoreId) -> bool {
+        self.neighbours.get(&store).is_some_and(|neighbour| neighbour.lacks_pd)
+    }
+
     /// Returns whether all other stores have enough disk space. Every proposal calls this, so it must stay cheap.
     pub(super) fn all_have_room(&self) -> bool {
         self.full.is_empty()
@@ -79,11 +96,26 @@ impl StoreLiveness {
         Arc::clone(&self.full)
     }
 
+    /// Returns whether a store is known to have damaged files.
+    pub(super) fn is_damaged(&self, store: StoreId) -> bool {
+        self.damaged.contains(&store)
+    }
+
+    /// Records whether a store has damaged files.
+    pub(super) fn set_damaged(&mut self, store: StoreId, is_damaged: bool) {
+        if is_damaged {
+            self.damaged.insert(store);
+        } else {
+            self.damaged.remove(&store);
+        }
+    }
+
     /// Records another store's heartbeat. Returns whether that store is new or has restarted.
     fn heard(&mut self, now: Instant, beat: wire::StoreBeat) -> bool {
         let (store, room) = (StoreId(beat.store_id), beat.room());
-        let neighbour = RemoteStore { boot_id: beat.boot_id, heard: now, silent: false, room };
+        let neighbour = RemoteStore { boot_id: beat.boot_id, heard: now, silent: false, room, lacks_pd: beat.lacks_pd };
         let before = self.neighbours.insert(store, neighbour);
+        self.set_damaged(store, beat.damaged);
         if (room != DiskRoom::Enough) != self.full.contains(&store) {
             let full = Arc::make_mut(&mut self.full);
             if room == DiskRoom::Enough {
@@ -124,10 +156,25 @@ impl StoreCore {
             let peers = self.replicas.values().flat_map(|replica| replica.region().peers.iter());
             self.beats.targets = peers.map(|peer| peer.store).filter(|store| *store != own).collect();
         }
-        let beat =
-            wire::StoreBeat { store_id: self.config.store.0, boot_id: self.config.boot_id, room: self.room as i32 };
+        let beat = wire::StoreBeat {
+            store_id: self.config.store.0,
+            boot_id: self.config.boot_id,
+            room: self.room as i32,
+            lacks_pd: self.beats.lacks_pd,
+            damaged: self.beats.is_damaged(self.config.store),
+        };
         let message = wire::RaftMessage { beat: Some(beat), ..wire::RaftMessage::default() };
         out.messages.extend(self.beats.targets.iter().map(|store| (*store, message.clone())));
+    }
+
+    /// Records whether this store cannot reach PD although its peers can.
+    pub(super) fn set_lacks_pd(&mut self, lacks_pd: bool) {
+        let store = self.config.store.0;
+        match lacks_pd {
+            true => tracing::warn!(store, "PD answers other stores but not this one: they lead in its place"),
+            false => tracing::info!(store, "the store may lead again"),
+        }
+        self.beats.lacks_pd = lacks_pd && !self.config.has(Planted::LeadWithoutPd);
     }
 
     /// Handles another store's heartbeat, and wakes the affected hibernating regions if that store has restarted.
@@ -160,7 +207,7 @@ mod tests {
     #[test]
     fn silence_and_restarts_are_noticed_once() {
         let (mut beats, election) = (StoreLiveness::new(at(0)), Duration::from_millis(1000));
-        let beat = |boot_id| wire::StoreBeat { store_id: 2, boot_id, room: 0 };
+        let beat = |boot_id| wire::StoreBeat { store_id: 2, boot_id, ..Default::default() };
         assert!(beats.heard(at(0), beat(7)), "it was not known");
         assert!(!beats.heard(at(900), beat(7)) && beats.lives(StoreId(2)));
         assert!(beats.fallen_silent(at(1800), election).is_empty());

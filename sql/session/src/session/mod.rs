@@ -21,6 +21,7 @@
 //! | `current_of` | WHERE CURRENT OF |
 //! | `execute_arguments` | the arguments of EXECUTE |
 //! | `run` | queries and DML, with their retries |
+//! | `retry` | what an attempt may leave behind before it is repeated |
 //! | `command` | everything else: SET, DDL, PREPARE … |
 //! | `identity` | the roles that the session acts as |
 //! | `utility` | utility statements that run without a plan, one file each |
@@ -48,6 +49,7 @@ mod batch;
 mod clock;
 mod command;
 mod connect;
+mod connection_settings;
 mod constraints;
 mod copy;
 mod copy_insert;
@@ -84,6 +86,7 @@ mod record_functions;
 mod recording;
 mod regions;
 pub mod replication;
+mod retry;
 mod revalidate;
 mod run;
 mod savepoint;
@@ -138,6 +141,7 @@ use crate::{
     thread,
 };
 
+pub use connection_settings::ConnectionSettings;
 pub use function_call::FunctionCall;
 pub use local::LocalSession;
 pub use step::{CopyFormat, RowBatch, RowShape, Step};
@@ -218,7 +222,7 @@ impl Session {
             routines: Default::default(),
             active_queries: Vec::new(),
             fills: Default::default(),
-            was_ended_by_procedure: false,
+            has_lasting_effect: false,
             is_speculative: false,
             nextval_calls: 0,
             snapshot_catalog: None,
@@ -317,6 +321,10 @@ impl Session {
     /// Returns a token with which another task can cancel the running statement or terminate the session.
     pub fn cancel_token(&self) -> CancelToken {
         self.backend.cancel.clone()
+    }
+    /// Returns the current settings for the client's socket.
+    pub fn connection_settings(&self) -> ConnectionSettings {
+        self.settings.connection
     }
     /// Returns the encoding of the text that the client sends and receives.
     pub fn client_encoding(&self) -> pg::Encoding {

@@ -79,6 +79,8 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::TornApply),
     #[cfg(feature = "planted-bugs")]
+    Bug::Store(raftstore::Planted::CutLogVotes),
+    #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::UnmarkedSnapshot),
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::SleepThroughRestart),
@@ -102,6 +104,8 @@ pub const BUGS: &[Bug] = &[
     Bug::Store(raftstore::Planted::ReadRestoring),
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::ResolveMerging),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Store(raftstore::Planted::LeadWithoutPd),
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::LeadOnFullDisk),
     #[cfg(feature = "planted-bugs")]
