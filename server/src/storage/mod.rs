@@ -165,7 +165,7 @@ pub async fn keep_up(server: Weak<Server>) {
     loop {
         let Some(server) = server.upgrade() else { return };
         let may_delete = may_delete_quarantine(&server).await;
-        let round = tokio::task::spawn_blocking(move || {
+        identity = platform::on_thread(move || {
             let Server { storage, node, .. } = &*server;
             let outcome = storage.ledger.sync().context("the sync ledger cannot be synced").and_then(|()| {
                 storage.copy_identity(node, &mut identity)?;
@@ -175,9 +175,8 @@ pub async fn keep_up(server: Weak<Server>) {
                 tracing::error!(error = format!("{error:#}"), "the data directory cannot be kept up");
             }
             identity
-        });
-        let Ok(written) = round.await else { return };
-        identity = written;
+        })
+        .await;
         SystemClock.sleep(UPKEEP_EVERY).await;
     }
 }
