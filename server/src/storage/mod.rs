@@ -165,7 +165,7 @@ pub async fn keep_up(server: Weak<Server>) {
     loop {
         let Some(server) = server.upgrade() else { return };
         let may_delete = may_delete_quarantine(&server).await;
-        identity = platform::on_thread(move || {
+        identity = platform::clock::on_thread(move || {
             let Server { storage, node, .. } = &*server;
             let outcome = storage.ledger.sync().context("the sync ledger cannot be synced").and_then(|()| {
                 storage.copy_identity(node, &mut identity)?;
