@@ -75,7 +75,7 @@ const LISTED: [&str; 18] = [
 /// Generates a seed with one or two tokens inserted, replaced, removed, swapped or joined.
 fn mutant() -> impl Strategy<Value = String> {
     let token = prop::sample::select(Vec::from_iter(TOKENS.split_whitespace()));
-    let edits = prop::collection::vec((0..7, any::<prop::sample::Index>(), token), 1..3);
+    let edits = prop::collection::vec((0..7_usize, any::<prop::sample::Index>(), token), 1..3);
     (prop::sample::select(SEEDS.to_vec()), edits).prop_map(|(seed, edits)| {
         let mut tokens = Vec::from_iter(seed.split(' ').map(str::to_owned));
         for (kind, place, token) in edits {
