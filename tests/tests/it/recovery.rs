@@ -103,6 +103,19 @@ async fn a_cluster_that_lost_its_quorum_goes_on_with_one_store() {
     .await;
 }
 
+/// Returns a restorable time after all commits so far, also while the timestamps of a new PD are ahead of the clock.
+async fn time_after_commits(node: &Node) -> String {
+    let mut time = next_restorable_time(node).await;
+    // The next segment may have been read before the last commit, and the one after it may end in that millisecond.
+    for _ in 0..3 {
+        let is_later =
+            |status: &serde_json::Value| status["restorable_to"].as_str().is_some_and(|to| to > time.as_str());
+        let status = status_when(node, "the log advances", is_later).await;
+        time = status["restorable_to"].as_str().expect("a time").to_owned();
+    }
+    time
+}
+
 /// Restores the database `postgres` at `time` under a new name, and returns the ids in its table `t`.
 async fn restored_ids(node: &Node, place: &Path, time: &str, name: &str) -> String {
     let arguments = ["--from", text(place), "--to-time", time, "--database", "postgres", "--as", name];
@@ -121,9 +134,8 @@ async fn a_recovery_begins_a_new_timeline_and_the_old_one_stays_restorable() {
     cluster::rows(&client, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)").await;
     cluster::rows(&client, "SELECT pg_replication_origin_create('upstream')").await;
     set_schedule(node, &place, &[]);
-    // These waits also give the first node's replicas the time to get everything so far.
-    next_restorable_time(node).await;
-    next_restorable_time(node).await;
+    // This also gives the first node's replicas the time to get everything so far.
+    time_after_commits(node).await;
 
     cluster.terminate(0);
     let node = &cluster.nodes()[1];
@@ -131,7 +143,7 @@ async fn a_recovery_begins_a_new_timeline_and_the_old_one_stays_restorable() {
         Ok(node.connect().await?.batch_execute("INSERT INTO t VALUES (2) ON CONFLICT DO NOTHING").await?)
     })
     .await;
-    let before = next_restorable_time(node).await;
+    let before = time_after_commits(node).await;
     cluster.kill_all(&[1, 2]);
     let (survey, plan, node) = (cluster.dir().join("survey"), cluster.dir().join("plan"), &cluster.nodes()[0]);
     let (survey, plan, data) = (text(&survey), text(&plan), text(node.data_dir()));
@@ -145,7 +157,7 @@ async fn a_recovery_begins_a_new_timeline_and_the_old_one_stays_restorable() {
     let status = status_when(node, "the new timeline is restorable", is_new).await;
     let client = node.connect().await.expect("it serves");
     cluster::rows(&client, "INSERT INTO t VALUES (3)").await;
-    let after = next_restorable_time(node).await;
+    let after = time_after_commits(node).await;
     assert_eq!(restored_ids(node, &place, &before, "old").await, "{1,2}");
     assert_eq!(restored_ids(node, &place, &after, "new").await, "{1,3}");
     let gap = status["last_gap_at"].as_str().expect("the gap is shown");

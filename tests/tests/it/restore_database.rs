@@ -28,9 +28,11 @@ const SHOP: &str = "
     INSERT INTO notes VALUES ('Zinc'), ('apple');
     SELECT lo_from_bytea(4711, 'a photo');
     ALTER TABLE notes OWNER TO ann;
+    CREATE TABLE diary AS TABLE notes;
+    ALTER TABLE diary OWNER TO ann;
     CREATE FUNCTION as_owner(note text) RETURNS int IMMUTABLE LANGUAGE plpgsql
         AS 'BEGIN IF current_user <> ''ann'' THEN RAISE ''run as %'', current_user; END IF; RETURN length(note); END';
-    CREATE INDEX ON notes (as_owner(note));
+    CREATE INDEX ON diary (as_owner(note));
     GRANT SELECT ON people TO bob;
     GRANT SELECT ON LARGE OBJECT 4711 TO cy;
     ALTER DATABASE shop SET application_name = 'till';
