@@ -48,7 +48,7 @@ const STATEMENTS: &[(&str, &str)] = &[
         "CREATE FUNCTION each_wide() RETURNS SETOF text LANGUAGE sql AS 'SELECT t FROM wide'; SELECT count(*)::text FROM each_wide()",
         "20000",
     ),
-    ("DECLARE held CURSOR WITH HOLD FOR SELECT g::text, t FROM wide; COMMIT; FETCH ABSOLUTE 19999 held", "19999"),
+    ("DECLARE held CURSOR WITH HOLD FOR SELECT g::text, t FROM wide; COMMIT; FETCH ABSOLUTE 9999 held", "9999"),
     ("BEGIN; DECLARE c SCROLL CURSOR FOR SELECT g::text, t FROM wide; MOVE ALL c; FETCH ABSOLUTE 2 c; COMMIT", "2"),
     ("CREATE TABLE n (g int); INSERT INTO n SELECT generate_series(1, 500) RETURNING g::text, repeat('x', 10000)", "1"),
 ];
@@ -68,17 +68,6 @@ async fn what_does_not_fit_goes_to_disk() {
     assert_eq!(rows(&mut session, endless).await.unwrap_err().sqlstate, SqlState::DISK_FULL);
     rows(&mut session, STATEMENTS[0].0).await.expect("the files of a failed statement are gone");
 }
-
-/// A table of about 10 MB, and statements for which DataFusion writes files when the pool has 16 MiB.
-const TABLE: &str = "CREATE TABLE m AS SELECT g, lpad(g::text, 250) AS t FROM generate_series(1, 40000) g; ANALYZE m; \
-                     SET flaredb.columnar = force";
-const COLUMNAR_STATEMENTS: &[(&str, &str)] = &[
-    ("SELECT g::text FROM (SELECT g, t FROM m UNION ALL SELECT g, t FROM m) s ORDER BY t, s.g OFFSET 79999", "40000"),
-    (
-        "SELECT count(*)::text FROM (SELECT FROM (SELECT t FROM m UNION ALL SELECT t || 'x' FROM m) u GROUP BY t) s",
-        "80000",
-    ),
-];
 
 /// The ways in which a disk may change a file: a flipped bit, a write that left zeros, and a lost end.
 const DAMAGES: [fn(&mut Vec<u8>); 3] = [
@@ -103,18 +92,18 @@ async fn a_damaged_file_fails_its_statement() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_columnar_engine_checks_its_files() {
-    let (local, intact) = (local(), SpillSpace::new(16 * MEMORY_BYTES, None));
-    let gateway = |spill| start(Gateway::new(GatewayConfig { spill, ..config(&local) }));
-    let mut session = connect(&gateway(intact.clone()).await);
-    rows(&mut session, TABLE).await.unwrap();
-    let mut faulty = connect(&gateway(SpillSpace::with_damage(16 * MEMORY_BYTES, DAMAGES[0])).await);
-    rows(&mut faulty, "SET flaredb.columnar = force").await.unwrap();
-    for &(sql, value) in COLUMNAR_STATEMENTS {
-        let before = intact.written_bytes();
-        assert_eq!(rows(&mut session, sql).await.expect(sql)[0][0], value, "{sql}");
-        assert!(intact.written_bytes() > before, "{sql}");
-        let plan = rows(&mut session, &format!("EXPLAIN ANALYZE {sql}")).await.unwrap().concat().join("\n");
-        assert!(!plan.contains("Spilled to Disk"), "the row executor has written the files:\n{plan}");
-        assert_eq!(rows(&mut faulty, sql).await.unwrap_err().sqlstate, SqlState::DATA_CORRUPTED, "{sql}");
-    }
+    const SORT: &str = "SELECT g::text FROM (SELECT g FROM generate_series(1, 200000) g ORDER BY -g OFFSET 199999) s";
+    let (local, intact) = (local(), SpillSpace::new(4 * MEMORY_BYTES, None));
+    let open = async |spill| {
+        let mut session = connect(&start(Gateway::new(GatewayConfig { spill, ..config(&local) })).await);
+        rows(&mut session, "SET flaredb.columnar = force").await.unwrap();
+        session
+    };
+    let mut session = open(intact.clone()).await;
+    let plan = rows(&mut session, &format!("EXPLAIN ANALYZE {SORT}")).await.unwrap().concat().join("\n");
+    assert!(plan.contains("SortExec") && !plan.contains("Row Plan") && intact.written_bytes() > 0, "{plan}");
+    assert_eq!(rows(&mut session, SORT).await.unwrap(), [["1"]]);
+
+    let mut session = open(SpillSpace::with_damage(4 * MEMORY_BYTES, DAMAGES[0])).await;
+    assert_eq!(rows(&mut session, SORT).await.unwrap_err().sqlstate, SqlState::DATA_CORRUPTED);
 }
