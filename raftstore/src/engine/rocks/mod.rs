@@ -201,10 +201,14 @@ fn database_options(options: RocksOptions) -> Options {
 
 /// Passes a message of RocksDB to the node's log, under the target `rocksdb`.
 fn log_message(level: LogLevel, message: &str) {
+    /// RocksDB gives these notes as warnings for every healthy file that it ingests.
+    const ROUTINE_WARNINGS: [&str; 2] = ["Tail prefetch size", "opened without unique ID"];
     let message = message.trim_end();
     match level {
         LogLevel::Error | LogLevel::Fatal => tracing::error!(target: "rocksdb", "{message}"),
-        LogLevel::Warn => tracing::warn!(target: "rocksdb", "{message}"),
+        LogLevel::Warn if !ROUTINE_WARNINGS.iter().any(|note| message.contains(note)) => {
+            tracing::warn!(target: "rocksdb", "{message}");
+        }
         _ => tracing::debug!(target: "rocksdb", "{message}"),
     }
 }
