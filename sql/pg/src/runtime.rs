@@ -500,6 +500,6 @@ impl rupg_analyze::Env for Runtime<'_> {
         crate::compat::partition_keys::compare(crate::collation::key_type(oid), &a, &b, self)
     }
     fn deparse(&self, text: &str, relation: u32) -> Result<String> {
-        rupg_func::deparse_relation_expression(text, relation, self)
+        rupg_func::deparse_relation_expression(&crate::compat::operator_lists::printable(text)?, relation, self)
     }
 }

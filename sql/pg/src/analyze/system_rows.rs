@@ -85,8 +85,7 @@ pub fn of(names: &Arc<AnalyzerCatalog>, table: &str, columns: &[(&str, u32)], of
     let Some(known) = rupg_pgcatalog::catalog(table) else { return Ok(None) };
     let column = |(name, oid): &(&str, u32)| match known.column(name) {
         // ACL columns are left NULL, because the rupg library does not know FlareDB's privileges.
-        // So is `typdefault`, which depends on the search path.
-        Some(_) if !name.ends_with("acl") && *name != "typdefault" => format!("{name}::{}", types::shown(*oid)),
+        Some(_) if !name.ends_with("acl") => format!("{name}::{}", types::shown(*oid)),
         _ => format!("NULL::{}", types::shown(*oid)),
     };
     let list: Vec<String> = columns.iter().map(column).collect();
@@ -96,7 +95,13 @@ pub fn of(names: &Arc<AnalyzerCatalog>, table: &str, columns: &[(&str, u32)], of
         first.map_or_else(String::new, |(name, _)| format!(" WHERE {name}::oid >= {}", crate::oids::oid_of(0)));
     let text = format!("SELECT {}, {own} FROM pg_catalog.{table}{condition}", list.join(", "));
     let Some(parsed) = parse(&text)?.pop() else { return Ok(None) };
-    let facts = SessionSnapshot::default();
+    let (facts, mut names) = (SessionSnapshot::default(), Arc::clone(names));
+    // The rupg library prints the default of each domain, even if the column is not read.
+    if table == "pg_type" && names.catalog().operators().next().is_some() {
+        let mut printable = |stored: &str, _| Ok(crate::compat::operator_lists::printable(stored).ok());
+        Arc::make_mut(&mut names).catalog_mut().change_stored_exprs(&mut printable)?;
+    }
+    let names = &names;
     let runtime = Runtime::naming(&facts, names);
     let query = rupg_analyze::analyze(&parsed.node, &runtime, &rupg_analyze::Params::default())?;
     let mut rows = rupg_exec::prepare(query, &runtime)?.run(&[], &runtime)?;

@@ -21,6 +21,7 @@ pub(crate) mod merge_target;
 pub(crate) mod merged_columns;
 pub(crate) mod nested_domains;
 pub(crate) mod older_wording;
+pub(crate) mod operator_lists;
 pub(crate) mod outer_references;
 pub(crate) mod partition_keys;
 pub mod pg15;

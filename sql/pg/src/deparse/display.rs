@@ -94,9 +94,9 @@ impl<'a> Display<'a> {
         }
         let (mut names, mut catalog) = (self.names.clone(), Catalog::clone(self.names.catalog()));
         catalog.change_stored_exprs(&mut |stored, _| Ok(self.stored(stored).ok()))?;
-        for trigger in self.names.catalog().triggers().filter(|trigger| trigger.constraint == 0) {
+        for trigger in self.names.catalog().triggers() {
             let Some(condition) = &trigger.qual else { continue };
-            catalog.create_trigger(with_condition(trigger.clone(), self.stored(condition)?), true, &[])?;
+            set_condition(&mut catalog, trigger.clone(), self.stored(condition)?)?;
         }
         for table in self.names.catalog().relations() {
             let Some(mut key) = table.partition_key.clone() else { continue };
@@ -224,10 +224,19 @@ impl Signature {
     }
 }
 
-/// Returns a copy of a non-constraint trigger with a new WHEN condition.
-fn with_condition(trigger: Trigger, condition: String) -> NewTrigger {
+/// Replaces the WHEN condition of a trigger.
+fn set_condition(catalog: &mut Catalog, trigger: Trigger, condition: String) -> Result<()> {
+    let constraint = trigger.constraint != 0;
+    // Replacing a constraint trigger would make it a plain one. So free its name, and create it again over the old
+    // rows: first its constraint, then itself with the next oid.
+    if constraint {
+        let unused = format!("\0{}", trigger.oid);
+        catalog.rename_trigger(trigger.oid, &unused)?;
+        catalog.rename_constraint(trigger.constraint, &unused)?;
+        catalog.set_next_oid(trigger.oid - 1);
+    }
     let Trigger { name, relation, function, kind, args, columns, old_table, new_table, parent, enabled, .. } = trigger;
-    NewTrigger {
+    let new = NewTrigger {
         name,
         relation,
         function,
@@ -237,13 +246,14 @@ fn with_condition(trigger: Trigger, condition: String) -> NewTrigger {
         old_table,
         new_table,
         qual: Some(condition),
-        constraint: false,
-        constraint_relation: 0,
-        deferrable: false,
-        deferred: false,
+        constraint,
+        constraint_relation: trigger.constraint_relation,
+        deferrable: trigger.deferrable,
+        deferred: trigger.deferred,
         parent,
         enabled,
-    }
+    };
+    catalog.create_trigger(new, true, &[]).map(drop)
 }
 
 /// Extension types such as `citext` have their own versions of some built-in operators. If this call uses one, as

@@ -82,10 +82,15 @@ impl AnalyzerCatalog {
     fn with_body(&self, function: &Function, text: &str) -> Result<AnalyzerCatalog> {
         let tokens = Tokens::new(&function.body.as_ref().ok_or_else(unsupported)?.text);
         let head = source(&tokens, 0..atomic_start(&tokens).ok_or_else(unsupported)?);
-        let (mut names, whole) = (self.clone(), format!("{head} BEGIN ATOMIC {text}; END"));
+        self.with_definition(function, &format!("{head} BEGIN ATOMIC {text}; END"))
+    }
+
+    /// Returns a copy of this catalog in which `function` has the body of the CREATE FUNCTION `text`.
+    fn with_definition(&self, function: &Function, text: &str) -> Result<AnalyzerCatalog> {
+        let mut names = self.clone();
         names
             .catalog_mut()
-            .alter_function(function.oid, |own| own.body.iter_mut().for_each(|body| body.text.clone_from(&whole)))?;
+            .alter_function(function.oid, |own| own.body.iter_mut().for_each(|body| text.clone_into(&mut body.text)))?;
         Ok(names)
     }
 
@@ -126,7 +131,11 @@ impl AnalyzerCatalog {
         (function, tokens): (&Function, &Tokens<'_>),
         facts: &SessionSnapshot,
     ) -> Result<Option<String>> {
-        let shown = self.shown_with(what, (function.oid, false), facts)?;
+        // The rupg library cannot print every body by itself, and then supplies only the text around it.
+        let shown = self.shown_with(what, (function.oid, false), facts).or_else(|_| {
+            let frame = format!("{} RETURN NULL", source(tokens, 0..tokens.until(0, &["return"])));
+            self.with_definition(function, &frame)?.shown_with(what, (function.oid, false), facts)
+        })?;
         let runtime = Runtime::naming(facts, self);
         let (Some(shown), Some(SqlBody::Return(value))) =
             (&shown, rupg_analyze::function_sqlbody(&runtime, function.oid)?)
@@ -136,9 +145,9 @@ impl AnalyzerCatalog {
         let written = format!("SELECT {}", source(tokens, tokens.until(0, &["return"]) + 1..tokens.all.len()));
         let mut query = with_wait_policies(select_of(value), &written, self)?;
         mark_parameters(&mut query);
-        let uncorrected = rupg_func::view_statement(&query, "v", &[], &runtime)?;
+        let uncorrected = rupg_func::view_statement(&query, "v", &[], &runtime);
         let text = self.deparsed_query(query, &[], facts)?;
-        if uncorrected.ends_with(&text) {
+        if uncorrected.is_ok_and(|own| own.ends_with(&text)) {
             return Ok(Some(shown.clone()));
         }
         let text = with_names(&text, function);

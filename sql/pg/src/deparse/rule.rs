@@ -63,16 +63,23 @@ impl StatementDeparser<'_> {
     /// Deparses the rule without its actions. `text` is its source up to the keyword DO.
     fn head(&self, rule: &Rule, text: &str) -> Result<String> {
         let names = self.with_text(rule, format!("{text} DO NOTHING"))?;
-        let shown = self.uncorrected(rule, &names)?;
         let tree = rupg_analyze::rule_tree(&Runtime::naming(self.facts, &names), rule.oid)?.ok_or_else(unsupported)?;
+        let shown = self.uncorrected(rule, &names);
         if tree.qual.is_none() {
-            return Ok(shown);
+            return shown;
         }
+        // The rupg library cannot print every condition by itself, and then supplies only the text around it.
+        let is_pretty = self.pretty && shown.is_ok();
+        let shown = shown.or_else(|_| {
+            let tokens = Tokens::new(text);
+            let frame = format!("{} WHERE true DO NOTHING", source(&tokens, 0..tokens.until(0, &["where"])));
+            self.uncorrected(rule, &self.with_text(rule, frame)?)
+        })?;
         let plain = names.deparsed_query(Query { filter: tree.qual, ..tree.base }, &[], self.facts)?;
         let (own, tokens) = (Tokens::new(&plain), Tokens::new(&shown));
         let plain = source(&own, own.until(0, &["where"])..own.all.len());
         let span = tokens.span(tokens.until(0, &["where"])..tokens.until(0, &["do"]));
-        let condition = if self.pretty { pretty::corrected(plain, &shown[span.clone()]) } else { plain.to_owned() };
+        let condition = if is_pretty { pretty::corrected(plain, &shown[span.clone()]) } else { plain.to_owned() };
         Ok(format!("{}{condition}{}", &shown[..span.start], &shown[span.end..]))
     }
 
@@ -82,10 +89,9 @@ impl StatementDeparser<'_> {
         let tree = rupg_analyze::rule_tree(&Runtime::naming(self.facts, &names), rule.oid)?;
         let query = tree.and_then(|mut tree| tree.actions.pop()).ok_or_else(unsupported)?;
         let plain = names.deparsed_query(super::query::with_wait_policies(query, text, &names)?, &[], self.facts)?;
-        if !self.pretty {
+        let Some(shown) = self.pretty.then(|| self.uncorrected(rule, &names).ok()).flatten() else {
             return Ok(format!(" {}", plain.trim_start()));
-        }
-        let shown = self.uncorrected(rule, &names)?;
+        };
         let tokens = Tokens::new(&shown);
         let start = tokens.until(0, &["do"]) + 1 + usize::from(rule.instead);
         Ok(format!(" {}", pretty::corrected(plain.trim_start(), source(&tokens, start..tokens.until(start, &[])))))

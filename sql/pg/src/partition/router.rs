@@ -71,7 +71,11 @@ impl PartitionRouter {
             let level = self.level(table.oid, runtime)?;
             let key = level.key(&row, runtime)?;
             let Some(partition) = level.partition(&key)? else {
-                let columns = rupg_func::partition_key_columns(table, runtime)?;
+                let mut printable = table.clone();
+                if let Some(exprs) = printable.partition_key.as_mut().and_then(|key| key.exprs.as_mut()) {
+                    *exprs = crate::compat::operator_lists::printable(exprs)?;
+                }
+                let columns = rupg_func::partition_key_columns(&printable, runtime)?;
                 let columns = runtime.shared_names()?.with_collate_clauses(&columns, Parentheses::None, &[]);
                 let value = |key: &Expr| over_row(key.clone()).eval(&mut RowEnvironment::new(&row, &[], runtime));
                 let key = level.bounds.keys.iter().map(value).collect::<Result<Vec<_>>>()?;
