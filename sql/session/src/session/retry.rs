@@ -8,7 +8,10 @@
 //!
 //! The second way is the default: a session function or a nested command has a lasting effect unless it is listed here.
 
+use std::sync::Arc;
+
 use catalog::error::SqlError;
+use executor::plan_cache::CachedQuery;
 use sqlparser::ast::Statement;
 
 use super::{
@@ -161,12 +164,16 @@ impl Session {
         }
     }
 
-    /// Returns whether a portal's own expressions are certain to have no lasting effect. Triggers are not considered.
+    /// Returns whether a portal's expressions and those of its tables have no lasting effect. Triggers are left out.
     pub(super) fn is_repeatable(&self, portal: &Portal) -> bool {
         let may_last =
             |name: &str| name == "setval" || (pg::overrides::is_sessions(name) && !is_repeatable_function(name));
-        let mut statements = portal.plan.queries().iter().map(|query| query.statement());
-        !self.transaction.routines.is_seeded
-            && !statements.any(|statement| statement.calls_users() || statement.functions().any(may_last))
+        let may_have_effect = |query: &Arc<CachedQuery>| {
+            let mut tables = query.tables.iter().filter_map(|(id, _)| query.catalog().by_id(*id));
+            query.statement().calls_users()
+                || query.statement().functions().any(may_last)
+                || tables.any(|table| table.family.callable.has_session_expression())
+        };
+        !self.transaction.routines.is_seeded && !portal.plan.queries().iter().any(may_have_effect)
     }
 }
