@@ -117,26 +117,18 @@ impl ConstraintEnforcer<'_> {
         if !is_on_root && !self.needs_statement(own)? {
             return self.change_children(queue, own, &events, settings).await;
         }
-        if self.state.locking.isolation.keeps_snapshot() {
-            // The action's statement reads the latest rows, but must not change one that the transaction's snapshot
-            // lacks (PostgreSQL's crosscheck). Locking such a row fails with 40001.
-            let mut children = self.children_of_removed(child, key, &events)?;
-            while children.next_locked(&self.state.locking, own.lock_mode()).await?.is_some() {}
-        }
-        // If the referencing table is partitioned, each partition has a copy of the foreign key, and each copy queues
-        // an event. The referential action covers the whole table, so run it only for the oldest copy.
-        let partitions = catalog.descendants(root.id).into_iter().filter(|table| table.family.partitioned_by.is_none());
-        let copies = partitions.flat_map(|table| table.foreign_keys.iter().map(move |key| (table, key)));
-        let oldest = copies
-            .filter(|(table, key)| catalog.declared_key(table, key).1.id == declared.id)
-            .map(|(_, key)| key.id)
-            .min();
-        if !is_on_root || oldest == Some(key.id) {
-            self.queue_statements(
-                queue,
-                if is_on_root { KeyAction { child: root, key: declared, ..own } } else { own },
-                &events,
-            )?;
+        if !is_on_root {
+            self.queue_statements(queue, own, &[(child, key)], &events).await?;
+        } else {
+            // Each partition has a copy of the foreign key, and each copy queues an event. The action covers the whole
+            // table, so run it only for the oldest copy.
+            let leaves = catalog.descendants(root.id).into_iter().filter(|table| table.family.partitioned_by.is_none());
+            let mut copies =
+                Vec::from_iter(leaves.flat_map(|table| table.foreign_keys.iter().map(move |key| (table, key))));
+            copies.retain(|(table, key)| catalog.declared_key(table, key).1.id == declared.id);
+            if copies.iter().all(|(_, copy)| copy.id >= key.id) {
+                self.queue_statements(queue, KeyAction { child: root, key: declared, ..own }, &copies, &events).await?;
+            }
         }
         if own.action == Action::SetDefault {
             // After SET DEFAULT the rows may still reference the removed key, so check again. This check is part of the
@@ -171,7 +163,23 @@ impl ConstraintEnforcer<'_> {
         })
     }
 
-    fn queue_statements(&self, queue: &mut EventQueue, action: KeyAction<'_>, events: &[Event]) -> SqlResult<()> {
+    /// Queues the action's SQL statement for each removed key. `holders` are the tables that store its rows, each with
+    /// its copy of the foreign key. Fails with 40001 for a child that is newer than the transaction's snapshot.
+    async fn queue_statements(
+        &self,
+        queue: &mut EventQueue,
+        action: KeyAction<'_>,
+        holders: &[(&Table, &ForeignKeyDescriptor)],
+        events: &[Event],
+    ) -> SqlResult<()> {
+        if self.state.locking.isolation.keeps_snapshot() {
+            // The statements read the latest rows, but must not change one that the transaction's snapshot lacks. This
+            // is PostgreSQL's crosscheck.
+            for (table, key) in holders {
+                let mut children = self.children_of_removed(table, key, events)?;
+                while children.next_locked(&self.state.locking, action.lock_mode()).await?.is_some() {}
+            }
+        }
         let (parent, text) = (self.parent(action.key)?, Arc::<str>::from(action.text(&self.state.catalog)));
         let types = action.key.referenced.iter().map(|at| parent.columns[*at].column_type);
         let owner = self.state.catalog.protection(&Securable::table(action.child)).owner;
