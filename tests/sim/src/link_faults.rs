@@ -11,7 +11,7 @@ use std::{
 };
 
 use proto::{PD_REGION, keyspace};
-use rand::{Rng, seq::SliceRandom};
+use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
 use crate::{
@@ -73,9 +73,9 @@ enum LinkFault {
 const KINDS: [(LinkFault, &str); 7] = [
     (LinkFault::OneWay, "links cut one way for long"),
     (LinkFault::BothWays, "links cut both ways for long"),
+    (LinkFault::WithoutRelay, "links cut without a relay"),
     (LinkFault::Slow, "slow links"),
     (LinkFault::Lossy, "lossy links"),
-    (LinkFault::WithoutRelay, "links cut without a relay"),
     (LinkFault::Deaf, "deaf nodes"),
     (LinkFault::Mute, "mute nodes"),
 ];
@@ -83,12 +83,11 @@ const KINDS: [(LinkFault, &str); 7] = [
 type KvCluster = Arc<Cluster<Nodes<KvOnly>>>;
 
 /// Injects one long fault after another into a cluster whose nodes are all up. Fails the run if the connected majority
-/// makes too little progress, or keeps electing leaders.
-pub async fn inject(world: World, cluster: KvCluster) {
+/// makes too little progress, or keeps electing leaders. Any four successive seeds cover all kinds of faults.
+pub async fn inject(world: World, cluster: KvCluster, seed: u64) {
     let mut rng = world.rng("link faults");
-    let mut kinds = KINDS;
-    kinds.shuffle(&mut rng);
-    for (fault, name) in kinds.into_iter().take(FAULTS as usize) {
+    let first = (seed % KINDS.len() as u64) as usize * FAULTS as usize;
+    for (fault, name) in KINDS.into_iter().cycle().skip(first).take(FAULTS as usize) {
         world.sleep(Owner::Harness, rng.random_range(Duration::ZERO..QUIET_MAX)).await;
         world.count(name, 1);
         let (ends, majority) = begin(&cluster, fault, &mut rng);
@@ -127,6 +126,11 @@ fn begin(cluster: &KvCluster, fault: LinkFault, rng: &mut ChaCha8Rng) -> ((NodeI
     let majority = match fault {
         LinkFault::WithoutRelay => {
             network.disable_relays();
+            // Give the node without PD as many leaderships as its remaining links allow.
+            for store in (0..nodes).filter_map(|node| cluster.store(node)) {
+                let regions = store.statuses().into_iter().map(|replica| replica.view.region.id);
+                regions.filter(|region| *region != PD_REGION).for_each(|region| store.transfer(region, store_of(to)));
+            }
             others.filter(|node| *node != to).collect()
         }
         LinkFault::Deaf | LinkFault::Mute => others.collect(),

@@ -297,7 +297,7 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
         Kind::ColumnBlocks => perform(kind, world.clone(), nodes(&world), Arc::new(Blocks::default())),
         Kind::Damage => damage_files(&world, settings),
         Kind::Feed | Kind::FeedRebalance => follow_feed(kind, &world, settings),
-        Kind::Links | Kind::LinksOfFive => fail_links(kind, &world, settings),
+        Kind::Links | Kind::LinksOfFive => fail_links(kind, &world, settings, seed),
         Kind::RowLock => perform(kind, world.clone(), nodes(&world), Arc::new(RowLockWorkload::default())),
         Kind::FollowerRead => {
             let nodes = Nodes::cluster_with(world.clone(), NODES, settings.clone(), KvOnly, stale_reads::rules());
@@ -367,9 +367,9 @@ fn follow_feed(kind: Kind, world: &World, settings: &Settings) -> Report {
 }
 
 /// Runs the bank workload under long faults of links.
-fn fail_links(kind: Kind, world: &World, settings: &Settings) -> Report {
+fn fail_links(kind: Kind, world: &World, settings: &Settings, seed: u64) -> Report {
     let nodes = Nodes::cluster_with_relays(world.clone(), kind.nodes(), settings.clone(), KvOnly);
-    let long_faults = Box::pin(link_faults::inject(world.clone(), nodes.clone()));
+    let long_faults = Box::pin(link_faults::inject(world.clone(), nodes.clone(), seed));
     perform_with(kind, world.clone(), nodes, Arc::new(Bank::default()), long_faults)
 }
 

@@ -139,10 +139,12 @@ impl<T: Application> Nodes<T> {
         )
     }
 
-    /// Creates a cluster whose nodes route around failed links, and whose PD schedules as in production.
+    /// Creates a cluster whose nodes route around failed links. PD balances leaders but does not colocate them, because
+    /// that can move a leader every second, which would look like a storm of elections.
     pub fn cluster_with_relays(world: World, nodes: usize, settings: Settings, application: T) -> Arc<Cluster<Self>> {
-        let (rules, pd_checker) =
-            (node::Rules { gc: HASTY_GC, ..node::Rules::default() }, PdInvariantChecker::default());
+        let mut rules = node::Rules { gc: HASTY_GC, ..node::Rules::default() };
+        rules.disabled.insert("colocate-leader".into());
+        let pd_checker = PdInvariantChecker::default();
         Cluster::new(world, nodes, settings, Nodes { application, rules, pd_checker, uses_relays: true })
     }
 

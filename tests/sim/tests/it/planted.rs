@@ -104,7 +104,7 @@ fn leading_on_a_full_disk_is_found() {
 
 #[test]
 fn leading_without_pd_is_found() {
-    must_be_found(Kind::Links, 20, Bug::Store(Store::LeadWithoutPd));
+    must_be_found(Kind::Links, 10, Bug::Store(Store::LeadWithoutPd));
 }
 
 #[test]
