@@ -6,7 +6,7 @@ create table t (a int primary key, b text, c numeric(5,2), d int[]);
 create table log (a bigint primary key, b varchar(9), c numeric(5,2), d int[]);
 create rule r01 as on update to t do instead nothing;
 create rule r02 as on insert to t where a > 1 do also insert into log values (new.a, 'x', '1.5', null);
-create rule r03 as on insert to t do insert into log as l (b, a) values (default, new.a + 1), ('y', 2);
+create rule r03 as on insert to t do insert into log as l (b, a) values (default, new.a + 1), (default, 2);
 create rule r04 as on update to t where old.a <> new.a do instead update log set b = new.b || b, c = default where a = old.a and c > 1;
 create rule r05 as on delete to t do (delete from log where a = old.a; delete from only log l using t u, t v where l.a = u.a; insert into log default values);
 create rule r06 as on delete to t do insert into log select a, 'x' from t where a > old.a order by 1 limit 2;
