@@ -71,13 +71,6 @@ pub struct StartOptions {
     /// The number of regions for user tables that a new cluster starts with [default: 3]
     #[arg(long, value_name = "N")]
     pub user_regions: Option<u32>,
-    /// Seconds between background consistency checks, each of which compares the replicas of one region. Applies while
-    /// this node is PD; 0 disables the checks [default: 60]
-    #[arg(long, value_name = "SECONDS")]
-    pub verify_every: Option<u64>,
-    /// MiB a second at which the store's files are read and compared with their checksums; 0 disables that [default: 8]
-    #[arg(long, value_name = "MIB")]
-    pub scrub_rate: Option<u32>,
     /// For testing upgrades: makes the node behave like a build that supports only these cluster versions.
     #[arg(long, value_name = "MIN-MAX", hide = true)]
     pub cluster_versions: Option<String>,
@@ -85,6 +78,10 @@ pub struct StartOptions {
     #[command(flatten)]
     #[serde(flatten)]
     pub placement: PlacementOptions,
+    /// The flags for background checks of the data.
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub checks: CheckOptions,
     /// TLS for PostgreSQL clients.
     #[command(flatten)]
     #[serde(flatten)]
@@ -109,6 +106,19 @@ pub struct PlacementOptions {
     pub gc_retention: Option<u64>,
 }
 
+/// Flags about background checks of the data.
+#[derive(Args, Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct CheckOptions {
+    /// Seconds between background consistency checks, each of which compares the replicas of one region. Applies while
+    /// this node is PD; 0 disables the checks [default: 60]
+    #[arg(long, value_name = "SECONDS")]
+    pub verify_every: Option<u64>,
+    /// MiB a second at which the store's files are read and compared with their checksums; 0 disables that [default: 8]
+    #[arg(long, value_name = "MIB")]
+    pub scrub_rate: Option<u32>,
+}
+
 /// Flags about TLS for PostgreSQL clients.
 #[derive(Args, Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -131,6 +141,15 @@ impl PlacementOptions {
             down_after: self.down_after.or(base.down_after),
             split_size: self.split_size.or(base.split_size),
             gc_retention: self.gc_retention.or(base.gc_retention),
+        }
+    }
+}
+
+impl CheckOptions {
+    fn over(self, base: CheckOptions) -> CheckOptions {
+        CheckOptions {
+            verify_every: self.verify_every.or(base.verify_every),
+            scrub_rate: self.scrub_rate.or(base.scrub_rate),
         }
     }
 }
@@ -275,10 +294,9 @@ impl StartOptions {
             memory: self.memory.or(base.memory),
             max_connections: self.max_connections.or(base.max_connections),
             user_regions: self.user_regions.or(base.user_regions),
-            verify_every: self.verify_every.or(base.verify_every),
-            scrub_rate: self.scrub_rate.or(base.scrub_rate),
             cluster_versions: self.cluster_versions.or(base.cluster_versions),
             placement: self.placement.over(base.placement),
+            checks: self.checks.over(base.checks),
             sql_tls: self.sql_tls.over(base.sql_tls),
         })
     }
@@ -327,8 +345,8 @@ impl StartOptions {
             placement: Placement::settle(self.placement)?,
             security,
             memory: self.memory.unwrap_or_default(),
-            verify_every: Duration::from_secs(self.verify_every.unwrap_or(VERIFY_EVERY_S)),
-            scrub_rate: u64::from(self.scrub_rate.unwrap_or(SCRUB_MIB_PER_S)) << 20,
+            verify_every: Duration::from_secs(self.checks.verify_every.unwrap_or(VERIFY_EVERY_S)),
+            scrub_rate: u64::from(self.checks.scrub_rate.unwrap_or(SCRUB_MIB_PER_S)) << 20,
             build: build(self.cluster_versions.as_deref())?,
         })
     }

@@ -43,10 +43,9 @@ pub(crate) struct Outbox {
     /// before any other log change of the same region.
     begun: BTreeMap<RegionId, RegionLog>,
     pub(crate) snapshots: SnapshotOrders,
-    /// The regions whose replica was removed while this batch of events was processed.
-    pub(crate) gone: Vec<RegionId>,
-    /// Those removed regions (`gone`) that were merged into a neighbour, as (source, target) pairs.
-    pub(crate) merged: Vec<(RegionId, RegionId)>,
+    /// The regions whose replica was removed while this batch of events was processed, each with the neighbour into
+    /// which it was merged, if any.
+    pub(crate) gone: Vec<(RegionId, Option<RegionId>)>,
     /// The replicas that must be removed.
     pub(crate) removed: Vec<Removal>,
     /// The regions whose replica has started to defer a CommitMerge entry until the merge's source has caught up.

@@ -258,7 +258,7 @@ impl StoreCore {
             self.absent.tombstones.insert(region, tombstone);
             let work = ApplyWork::Destroy(tombstone);
             out.apply.push(ApplyTask { region: replica.region().clone(), work });
-            out.gone.push(region);
+            out.gone.push((region, None));
         }
     }
 

@@ -91,8 +91,7 @@ impl StoreCore {
         self.writes.forget(source);
         self.absent.tombstones.insert(source, tombstone);
         self.dirty.remove(&source);
-        out.gone.push(source);
-        out.merged.push((source, target.id));
+        out.gone.push((source, Some(target.id)));
         Some(EndingReplica { region: replica.region().clone(), tombstone })
     }
 

@@ -338,12 +338,12 @@ impl StoreCore {
 
     fn effects(&mut self, now: Instant, mut out: Outbox) -> Effects {
         let batch = out.take_batch();
-        let Outbox { seen, gone, merged, resolved, replies, apply, .. } = out;
+        let Outbox { seen, gone, resolved, replies, apply, .. } = out;
         let leader_applies = apply.iter().any(|task| self.replicas.get(&task.region.id).is_some_and(Replica::leads));
         let mut effects = Effects {
             seen,
-            gone,
-            merged,
+            gone: gone.iter().map(|(region, _)| *region).collect(),
+            merged: gone.iter().filter_map(|(source, target)| Some((*source, (*target)?))).collect(),
             resolved,
             replies,
             apply,
