@@ -410,7 +410,7 @@ impl Cluster {
         match view.record.state() {
             StoreState::Draining => StoreState::Draining,
             StoreState::Removed => StoreState::Removed,
-            // The store was replaced.
+            // The store was replaced, or is about to be.
             StoreState::Down => StoreState::Down,
             _ => match self.silent_ms(now, view) {
                 silent if silent > self.down_after_ms => StoreState::Down,

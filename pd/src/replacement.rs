@@ -1,7 +1,7 @@
 //! Decides when a store with a damaged file may give up its data, to be replaced by an empty store.
 //!
-//! Until then the store keeps voting, so its damage never costs a region its quorum. If several stores of a region are
-//! damaged, the one with the lowest id goes first.
+//! Until then the store keeps voting, so its damage never costs a region its quorum. PD gives the permission by durably
+//! recording the store as down. So no later decision counts on that store, although it runs for some seconds more.
 
 use proto::{Peer, StoreId, wire::StoreState};
 
@@ -12,8 +12,8 @@ use crate::{ClockReading, Cluster, cluster::RegionView};
 pub fn may_replace(cluster: &Cluster, now: ClockReading, store: StoreId) -> bool {
     let is_damaged = |store| cluster.store_state(now, store) == Some(StoreState::Damaged);
     let can_spare = |view: &RegionView| {
-        let goes_first = |peer: &Peer| peer.store <= store && is_damaged(peer.store);
-        let stays = |peer: &&Peer| !goes_first(peer) && cluster.is_live(now, peer.store) && view.is_caught_up(peer);
+        let leaves = |peer: &Peer| peer.store == store || is_given_up(cluster, peer.store);
+        let stays = |peer: &&Peer| !leaves(peer) && cluster.is_live(now, peer.store) && view.is_caught_up(peer);
         let remaining = Vec::from_iter(view.voters().filter(stays));
         view.leader.is_some_and(|leader| leader.store != store)
             && !view.is_joint()
@@ -21,6 +21,11 @@ pub fn may_replace(cluster: &Cluster, now: ClockReading, store: StoreId) -> bool
             && remaining.iter().any(|peer| !is_damaged(peer.store))
     };
     is_damaged(store) && cluster.is_complete() && cluster.views().filter(|view| view.is_on(store)).all(can_spare)
+}
+
+/// Returns whether `store` has the permission to be replaced, or was replaced already.
+pub fn is_given_up(cluster: &Cluster, store: StoreId) -> bool {
+    cluster.store(store).is_some_and(|record| record.state() == StoreState::Down)
 }
 
 #[cfg(test)]
@@ -33,11 +38,14 @@ mod tests {
     use super::*;
 
     /// Returns the stores that may be replaced, in a cluster with one region that its last store leads. Each letter of
-    /// `stores` is a store: `g` is good, `d` damaged, `s` silent, and `l` lags.
+    /// `stores` is a store: `g` is good, `d` damaged, `s` silent, `l` lags, and `p` has the permission already.
     fn replaceable(stores: &str) -> Vec<u64> {
         let now = ClockReading { monotonic_ms: 0, wall_ms: 0 };
         let stores = Vec::from_iter((1..).zip(stores.chars()));
-        let record = |id| Store { id, ..Store::default() };
+        let record = |id: u64| {
+            let state = if stores[id as usize - 1].1 == 'p' { StoreState::Down } else { StoreState::Up };
+            Store { id, state: state as i32, ..Store::default() }
+        };
         let mut cluster = Cluster::new(now, stores.iter().map(|(id, _)| record(*id)).collect(), vec![]);
         for (id, health) in stores.iter().filter(|(_, health)| *health != 's') {
             let status = StoreStatus { store: Some(record(*id)), damaged: *health == 'd', ..StoreStatus::default() };
@@ -66,9 +74,9 @@ mod tests {
     #[test]
     fn a_damaged_store_stays_while_a_region_needs_it() {
         assert_eq!(replaceable("dgg"), [1]);
-        assert_eq!(replaceable("ddg"), [1], "one at a time");
-        assert_eq!(replaceable("dddgg"), [1, 2]);
-        for stores in ["ggg", "d", "dsg", "dlg", "ddd", "ggd"] {
+        assert_eq!(replaceable("ddg"), [1, 2], "whichever asks first");
+        assert_eq!(replaceable("dpdgg"), [1, 3]);
+        for stores in ["ggg", "d", "dsg", "dlg", "ddd", "ggd", "dpg", "pdg", "ppdgg"] {
             assert!(replaceable(stores).is_empty(), "{stores}");
         }
     }

@@ -25,6 +25,8 @@ pub struct Damage {
     pub severity: Severity,
     /// The file and its defect, for people.
     pub reason: String,
+    /// Whether the store has failed to apply its log at a bad checksum.
+    pub blocks_apply: bool,
 }
 
 /// Holds the worst damage that this process has found in its store. The store's engines share one slot.
@@ -37,7 +39,7 @@ impl DamageSlot {
         let mut known = self.0.lock();
         if known.as_ref().is_none_or(|known| known.severity < severity) {
             tracing::error!(?severity, reason, "A FILE OF THE STORE IS DAMAGED");
-            *known = Some(Damage { severity, reason: reason.into() });
+            *known = Some(Damage { severity, reason: reason.into(), blocks_apply: false });
         }
     }
 
@@ -46,6 +48,11 @@ impl DamageSlot {
         if let Some(damage) = &mut *self.0.lock() {
             damage.severity = damage.severity.max(Severity::Replaceable);
         }
+    }
+
+    /// Records that the known damage keeps the store from applying its log.
+    pub(crate) fn block_apply(&self) {
+        self.0.lock().iter_mut().for_each(|damage| damage.blocks_apply = true);
     }
 
     /// Returns the worst known damage.

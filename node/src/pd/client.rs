@@ -99,6 +99,8 @@ struct Inner {
 struct Target {
     /// The stores that may run PD: those with a peer of region 1.
     candidates: Vec<StoreId>,
+    /// The membership version of region 1 from which `candidates` were taken.
+    conf_ver: u64,
     /// The store that answered last, or that a leader hint has named.
     leader: Option<StoreId>,
     /// The leader of region 1 according to this node's replica, and when the replica learned of it.
@@ -169,12 +171,13 @@ impl PdClient {
         self.inner.outlived.store(true, Ordering::Relaxed);
     }
 
-    /// Updates the known peers of region 1. Returns whether they have changed.
+    /// Updates the known peers of region 1. Returns whether they or their roles have changed.
     pub fn set_pd_region(&self, region: &Region) -> bool {
         let peers: Vec<_> = region.peers.iter().map(|p| p.store).collect();
         let mut target = self.inner.target.lock();
         let old = std::mem::replace(&mut target.candidates, peers);
-        old != target.candidates
+        std::mem::replace(&mut target.conf_ver, region.epoch.conf_ver) != region.epoch.conf_ver
+            || old != target.candidates
     }
 
     /// Returns the store to try next as PD: the last known one, else a leader of region 1 that was just elected, else

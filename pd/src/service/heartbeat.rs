@@ -26,11 +26,13 @@ impl Service {
                 let stale = request.stale.clone();
                 let safe_point = self.safe_point_reported(now, store, request.safe_point.as_ref());
                 self.observe(now, request);
+                self.permit_replacement(now, store).await?;
                 (String::new(), stale, Some(safe_point))
             }
         };
         self.meta.confirm().await?;
-        let steps = if refusal.is_empty() { self.steps_for(now, store) } else { vec![] };
+        let is_admitted = refusal.is_empty();
+        let steps = if is_admitted { self.steps_for(now, store) } else { vec![] };
         let state = self.state.lock();
         let gone = stale.iter().filter_map(|replica| without(&state.cluster, replica)).collect();
         Ok(HeartbeatResponse {
@@ -42,7 +44,7 @@ impl Service {
             gone,
             store_count: state.cluster.store_count() as u64,
             removed,
-            may_replace: replacement::may_replace(&state.cluster, now, store),
+            may_replace: is_admitted && replacement::is_given_up(&state.cluster, store),
             safe_point,
             version: Some(state.version),
         })
@@ -121,7 +123,7 @@ impl Service {
     async fn follow_record(&self, request: &HeartbeatRequest) -> Result<(), MetaError> {
         let Some(said) = said_by(request) else { return Ok(()) };
         let moved = |known: &Store| {
-            // A replaced store returns only if an administrator starts it again, not by a delayed heartbeat.
+            // A store that was given up returns only if it starts again with its files, not by a delayed heartbeat.
             let is_replaced = known.state() == proto::wire::StoreState::Down;
             let new = Store {
                 address: said.address.clone(),
@@ -144,6 +146,24 @@ impl Service {
         let Some(new) = look() else { return Ok(()) };
         self.write(vec![record_write(&new)]).await?;
         tracing::info!(store = new.id, address = new.address, "a store's record changed");
+        self.state.lock().cluster.put_store(new);
+        Ok(())
+    }
+
+    /// Records a damaged store as down once its regions can do without it. That lasts until the store starts again.
+    async fn permit_replacement(&self, now: ClockReading, store: StoreId) -> Result<(), MetaError> {
+        let look = || {
+            let cluster = &self.state.lock().cluster;
+            let known = cluster.store(store).filter(|_| replacement::may_replace(cluster, now, store))?;
+            Some(Store { state: proto::wire::StoreState::Down as i32, ..known.clone() })
+        };
+        if look().is_none() {
+            return Ok(());
+        }
+        let _writer = self.writer.lock().await;
+        let Some(new) = look() else { return Ok(()) };
+        self.write(vec![record_write(&new)]).await?;
+        tracing::warn!(store = new.id, "a damaged store may be replaced");
         self.state.lock().cluster.put_store(new);
         Ok(())
     }

@@ -315,8 +315,12 @@ impl StoreLoop {
 
     fn apply(&mut self) -> Result<Vec<Event>, String> {
         let begun = self.clock.now();
-        let applied =
-            self.applier.run(std::mem::take(&mut self.applies)).map_err(|e| format!("applying failed: {e}"))?;
+        let applied = self.applier.run(std::mem::take(&mut self.applies)).map_err(|error| {
+            if matches!(error, crate::engine::EngineError::Corrupt(_)) {
+                self.handle.damage().block_apply();
+            }
+            format!("applying failed: {error}")
+        })?;
         self.count_applied(begun, &applied);
         self.applier.take_marked().into_iter().for_each(|marked| self.hasher.push(marked));
         Ok(vec![Event::Applied(applied)])

@@ -83,9 +83,14 @@ impl FileLog {
             ..Config::default()
         };
         let files = Arc::new(LogFileSystem(ledger.clone()));
-        // raft-engine asserts that the records which it replays fit together.
+        // raft-engine panics at records that do not fit together, but also at some errors of the operating system.
+        let after_panic = |message: &str| {
+            let mut synced_files = ledger.iter().flat_map(|ledger| ledger.files_in(directory));
+            let defect = synced_files.find_map(|file| file.defect(&mut |_| {}).ok()?);
+            defect.map_or_else(|| LogError::Io(format!("{place}: {message}")), LogError::Corrupt)
+        };
         let engine = std::panic::catch_unwind(AssertUnwindSafe(|| Engine::open_with_file_system(config, files)))
-            .map_err(|panic| LogError::Corrupt(format!("{place}: {}", crate::driver::panic_message(&*panic))))?
+            .map_err(|panic| after_panic(&crate::driver::panic_message(&*panic)))?
             .map_err(|error| match io(error) {
                 LogError::Corrupt(defect) => LogError::Corrupt(format!("{place}: {defect}")),
                 error if error.to_string().to_lowercase().contains("lock") => LogError::Directory(format!(

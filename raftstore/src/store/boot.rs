@@ -40,14 +40,10 @@ pub enum BootError {
 }
 
 impl BootError {
-    /// Returns whether the store's files are damaged, as opposed to locked or out of reach.
+    /// Returns whether the store's files are damaged, as opposed to locked or out of reach. Intact records that
+    /// contradict each other do not count: a bug could have written the same on every node.
     pub fn is_damage(&self) -> bool {
-        matches!(
-            self,
-            BootError::Engine(EngineError::Corrupt(_))
-                | BootError::Log(LogError::Corrupt(_))
-                | BootError::Damaged { .. }
-        )
+        matches!(self, BootError::Engine(EngineError::Corrupt(_)) | BootError::Log(LogError::Corrupt(_)))
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   bad checksum ─► the store serves on, without leaders ─► PD allows it ─┐
-//!        └─ a write fails ─► restart without compactions ─► fails again ──┼─► restart with an empty store
+//!        └─ a write or the start fails ─► restart without compactions     │
+//!                                              └─ fails again ────────────┼─► restart with an empty store
 //!   lost synced writes ───────────────────────────────────────────────────┘
 //! ```
 //!
@@ -68,7 +69,7 @@ pub struct Storage {
 /// Why a process must start again.
 #[derive(Debug)]
 pub enum Restart {
-    /// A write has failed at a bad checksum. The store can go on if it runs no compactions.
+    /// A write or the start has failed, perhaps because a compaction has met a bad checksum.
     WithoutCompactions(String),
     /// The store must be replaced by an empty one.
     WithEmptyStore(String),
@@ -116,13 +117,17 @@ impl Storage {
     /// Completes when damage makes the process restart. The flag tells whether the node may drain first.
     pub async fn restart_needed(&self) -> (Restart, bool) {
         loop {
-            let has_failed = self.failure.borrow().is_some();
-            if let Some(Damage { severity, reason }) = self.damage.get() {
-                let has_compactions = std::env::var_os(KNOWN_DAMAGE).is_none();
-                match severity {
-                    Severity::BadChecksum if !has_failed => {}
-                    Severity::BadChecksum if has_compactions => return (Restart::WithoutCompactions(reason), false),
-                    _ => return (Restart::WithEmptyStore(reason), severity == Severity::Replaceable && !has_failed),
+            let failure = self.failure.borrow().clone();
+            if let Some(Damage { severity, reason, blocks_apply }) = self.damage.get() {
+                let may_drain = severity == Severity::Replaceable && failure.is_none();
+                match (severity, failure) {
+                    (Severity::BadChecksum, None) => {}
+                    (Severity::BadChecksum, _) if has_compactions() => {
+                        return (Restart::WithoutCompactions(reason), false);
+                    }
+                    // The failure has another cause, such as a full disk, which is no reason to give up the data.
+                    (Severity::BadChecksum, Some(failure)) if !blocks_apply => exit_for_disk(&failure),
+                    _ => return (Restart::WithEmptyStore(reason), may_drain),
                 }
             }
             SystemClock.sleep(DAMAGE_POLL).await;
@@ -140,6 +145,11 @@ impl Storage {
         }
         Ok(())
     }
+}
+
+/// Returns whether this process runs compactions: it does not follow one that has failed at a bad checksum.
+fn has_compactions() -> bool {
+    std::env::var_os(KNOWN_DAMAGE).is_none()
 }
 
 /// Gives an empty store the identity that its damaged predecessor has left. Fails if the store should not be empty.
@@ -182,7 +192,7 @@ pub async fn keep_up(server: Weak<Server>) {
 }
 
 /// Returns whether the files of damaged stores can go: their replicas are rebuilt, or the rebuild needs the space and
-/// every region works without them.
+/// every region works without them. After an unsafe recovery they stay, because they may have the commits that it lost.
 async fn may_delete_quarantine(server: &Server) -> bool {
     if server.storage.data_dir.quarantined_stores().is_empty() {
         return false;
@@ -190,13 +200,21 @@ async fn may_delete_quarantine(server: &Server) -> bool {
     let disk = server.node.disk_space();
     let lacks_space = pd::scheduling_view::is_full((disk.capacity_bytes, disk.available_bytes))
         || server.node.store_handle().disk_room() != proto::wire::DiskRoom::Enough;
-    !server.node.is_rebuilding() || (lacks_space && server.cluster_status().await.is_ok_and(|status| status.ready))
+    let is_spare =
+        !server.node.is_rebuilding() || (lacks_space && server.cluster_status().await.is_ok_and(|status| status.ready));
+    is_spare
+        && server.sql_listener.gateway.get().is_some()
+        && server.node.client().timeline_start().await.is_ok_and(|start| start == proto::Timestamp::ZERO)
 }
 
 impl Restart {
     /// Returns the restart that a failed start calls for; `None` if the error is no damage.
     pub fn after(error: &anyhow::Error) -> Option<Restart> {
         let error = error.downcast_ref::<StartError>().filter(|error| error.is_damage())?;
+        // RocksDB begins to compact as soon as it is open. Lost writes are found again by the second start.
+        if has_compactions() {
+            return Some(Restart::WithoutCompactions(error.to_string()));
+        }
         tracing::error!(severity = ?Severity::LostWrites, reason = %error, "A FILE OF THE STORE IS DAMAGED");
         Some(Restart::WithEmptyStore(error.to_string()))
     }

@@ -110,6 +110,11 @@ impl StateLedger {
         match record() {
             // RocksDB has just replaced the manifest. The next call records the new one.
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            // Until the next call succeeds, the ledger only knows less than it could.
+            Err(error) if matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM)) => {
+                tracing::warn!(%error, "the manifest cannot be entered in the sync ledger");
+                Ok(())
+            }
             outcome => outcome.map_err(|e| file_error(db.path(), &e)),
         }
     }

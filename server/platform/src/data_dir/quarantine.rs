@@ -69,7 +69,9 @@ impl DataDir {
         }
         let identity = read_identity(&self.path)
             .with_context(|| format!("{} marks a store whose identity is unknown", marker.display()))?;
-        let folder = self.path.join(QUARANTINE).join(identity.store_id.to_string());
+        // After a crash, the identity may be that of the successor already.
+        let successor = node::replacement::successor(identity);
+        let folder = self.path.join(QUARANTINE).join(successor.predecessors.last().unwrap_or(&0).to_string());
         let move_files = || {
             fs::create_dir_all(&folder)?;
             for name in STORE_FILES.into_iter().filter(|name| self.path.join(name).exists()) {
@@ -79,7 +81,7 @@ impl DataDir {
             [&folder, &self.path.join(QUARANTINE), &self.path].into_iter().try_for_each(|path| sync_directory(path))
         };
         move_files().with_context(|| format!("the damaged store cannot be moved to {}", folder.display()))?;
-        self.write_identity(&node::replacement::successor(identity))?;
+        self.write_identity(&successor)?;
         fs::rename(&marker, folder.join(REASON))
             .and_then(|()| sync_directory(&self.path))
             .with_context(|| format!("{} cannot be moved", marker.display()))
