@@ -88,9 +88,13 @@ class Trial:
 
     def __init__(self, cluster, rng):
         self.cluster, self.rng, self.rows = cluster, rng, BASE_ROWS
-        with self.connect(0) as session:
-            session.execute("CREATE TABLE t (id int PRIMARY KEY, pad text)")
-            session.execute(f"INSERT INTO t SELECT g, md5(g::text) FROM generate_series(1, {BASE_ROWS}) g")
+        wait_for("the table is filled", HEAL_SECONDS, self.fill, every=0.5)
+
+    def fill(self):
+        with contextlib.suppress(psycopg.OperationalError), self.connect(0) as session:
+            session.execute("CREATE TABLE IF NOT EXISTS t (id int PRIMARY KEY, pad text)")
+            session.execute(f"INSERT INTO t SELECT g, md5(g::text) FROM generate_series(1, {BASE_ROWS}) g ON CONFLICT DO NOTHING")
+            return True
 
     def connect(self, n):
         return psycopg.connect(host="127.0.0.1", port=self.cluster.sql[n], user="postgres", autocommit=True, connect_timeout=5)
@@ -158,8 +162,9 @@ class Trial:
             wait_for("three equal replicas", HEAL_SECONDS, lambda: self.is_healed(victim), every=1)
             wait_for("all nodes answer", HEAL_SECONDS, lambda: all(map(self.read, range(3))), every=0.5)
         except SystemExit as error:
-            log = (cluster.folder / f"node{victim + 1}.log").read_text().splitlines()[-15:]
-            raise SystemExit("\n".join([f"{description}: {error}", *log])) from None
+            for n in victim, absent, holder:
+                print(f"node {n + 1}:", *(cluster.folder / f"node{n + 1}.log").read_text().splitlines()[-15:], sep="\n", flush=True)
+            raise SystemExit(f"node {victim + 1}, {description}: {error}") from None
         is_replaced = len(list(directory.glob("damaged/*"))) > replacements
         print(f"  {description}{', second node down' * has_second_down}: {'replaced' if is_replaced else 'harmless'}", flush=True)
         return kind, is_replaced
@@ -168,13 +173,14 @@ class Trial:
 def run_cluster(folder, seed, runs):
     """Returns the outcomes of the runs that held, and the failure that ended them, if any."""
     outcomes = []
-    with FlareDB(folder, pinned=False) as cluster:
-        trial = Trial(cluster, random.Random(seed))
-        try:
+    try:
+        with FlareDB(folder, pinned=False) as cluster:
+            trial = Trial(cluster, random.Random(seed))
             for run in runs:
                 outcomes.append(trial.run(has_second_down=run % 2 == 1))
-        except SystemExit as failure:
-            return outcomes, str(failure)
+    except SystemExit as failure:
+        print(f"  cluster {folder.name} has failed: {failure}", flush=True)
+        return outcomes, str(failure)
     return outcomes, None
 
 
