@@ -47,9 +47,9 @@ impl AnalyzerCatalog {
         let text = self.print(query, (&[], false), facts)?;
         let tokens = Tokens::new(&text);
         let keyword = tokens.until(0, &["where"]);
-        let condition = &text[tokens.span(keyword..keyword + 1).end..];
-        // The lines of a subquery are indented by one level less than in a view.
-        Ok(unindented(condition.strip_prefix(' ').unwrap_or(condition)))
+        // The lines of a subquery or of CASE are indented by one level less than in a view.
+        let clause = unindented(&text[tokens.span(keyword..keyword + 1).start..]);
+        Ok(clause.trim_start_matches("WHERE").trim_start_matches(' ').to_owned())
     }
 
     fn print(
