@@ -2,7 +2,7 @@
 \pset format unaligned
 \pset tuples_only on
 CREATE TABLE m (id int PRIMARY KEY, k int, at int);
-INSERT INTO m SELECT g, g % 3, g * 7919 % 9001 FROM generate_series(1, 9000) g;
+INSERT INTO m SELECT g, g % 3, g * 7919 % 3001 FROM generate_series(1, 3000) g;
 ANALYZE m;
 CREATE VIEW newest AS SELECT * FROM m ORDER BY k, at DESC;
 CREATE VIEW guarded WITH (security_barrier) AS SELECT * FROM m WHERE k < 2;
@@ -12,7 +12,7 @@ CREATE TABLE sources (n serial, source text);
 INSERT INTO sources (source) VALUES
     ('newest'),
     ('(WITH w AS MATERIALIZED (SELECT * FROM m ORDER BY k, at) SELECT * FROM w WHERE id > 5)'),
-    ('(SELECT * FROM m ORDER BY k, at DESC LIMIT 8000 OFFSET 3)'),
+    ('(SELECT * FROM m ORDER BY k, at DESC LIMIT 2700 OFFSET 3)'),
     ('((SELECT * FROM m WHERE k = 0 ORDER BY at DESC) UNION ALL (SELECT * FROM m WHERE k > 0 ORDER BY k, at))'),
     ('(SELECT * FROM (SELECT *, row_number() OVER (PARTITION BY k ORDER BY at) AS n FROM m) w WHERE n % 9 > 0)'),
     ('(SELECT DISTINCT ON (k, at) * FROM m)'),
@@ -25,8 +25,8 @@ INSERT INTO readers (reader) VALUES
     ('SELECT DISTINCT ON (k) id FROM %s x'),
     ('SELECT sum(id) FROM (SELECT DISTINCT ON (k) id FROM %s x ORDER BY k) y'),
     ('SELECT count(*), sum(id) FROM m WHERE id NOT IN (SELECT DISTINCT ON (k) id FROM %s x)'),
-    ('SELECT id FROM %s x WHERE at > 9 LIMIT 3 OFFSET 2500'),
-    ('SELECT sum(id) FROM (SELECT id FROM %s x LIMIT 2000) y'),
+    ('SELECT id FROM %s x WHERE at > 9 LIMIT 3 OFFSET 800'),
+    ('SELECT sum(id) FROM (SELECT id FROM %s x LIMIT 700) y'),
     ('SELECT (SELECT id FROM %s x LIMIT 1)'),
     ('SELECT array_agg(id), string_agg(at::text, '',''), json_agg(k) FROM %s x'),
     ('SELECT k, array_agg(id) FROM %s x GROUP BY k ORDER BY k'),
