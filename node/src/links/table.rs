@@ -247,9 +247,10 @@ mod tests {
 
     #[test]
     fn slow_and_lossy_links_are_relayed_without_flapping() {
-        let slow = |link, _: u64| Some(if link == (1, 2) { 50 } else { 1 });
-        let lossy = |link, round: u64| Some(if link == (1, 2) && round.is_multiple_of(5) { 200 } else { 1 });
-        for fault in [slow as fn((u64, u64), u64) -> Option<u64>, lossy] {
+        type Latency = fn((u64, u64), u64) -> Option<u64>;
+        let slow: Latency = |link, _| Some(if link == (1, 2) { 50 } else { 1 });
+        let lossy: Latency = |link, round| Some(if link == (1, 2) && round.is_multiple_of(5) { 200 } else { 1 });
+        for fault in [slow, lossy] {
             let mut mesh = Mesh::new(3);
             mesh.run(7_000, fault);
             assert_eq!(mesh.relays(), [(1, 2, 0), (2, 1, 0)]);
