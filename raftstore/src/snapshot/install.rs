@@ -246,8 +246,9 @@ pub(crate) fn recover(engine: &Arc<dyn Engine>, log: &Arc<dyn LogEngine>) -> Res
         let SnapshotMeta { position, region, .. } = &task.content;
         info!(region = region.id.0, index = position.index.0, "a snapshot is taken again after a restart");
         // The replica's old state may be gone already, so it cannot do without these files.
-        check_parts(engine.files(), &task.folder, &task.content.parts)
-            .map_err(|error| BootError::Damaged { region: region.id, why: format!("its snapshot is lost: {error}") })?;
+        check_parts(engine.files(), &task.folder, &task.content.parts).map_err(|error| {
+            EngineError::Corrupt(format!("the snapshot of region {} is lost: {error}", region.id.0))
+        })?;
         let mut taking =
             SnapshotInstaller { next: Step::Cut, ..SnapshotInstaller::new(engine.clone(), log.clone(), task, false) };
         while !taking.step()? {}

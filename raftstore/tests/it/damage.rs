@@ -124,3 +124,25 @@ fn the_state_loses_no_synced_write_and_no_ingested_file_silently() {
         }
     }
 }
+
+#[test]
+fn zeros_in_an_older_file_of_the_write_ahead_log_are_no_padding() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    let engine = RocksEngine::open_checked(&path.join("state"), SMALL, integrity(path)).unwrap();
+    let put =
+        |cf, key: &'static str| engine.write(WriteBatch { ops: vec![WriteOp::Put(cf, key.into(), Bytes::new())] });
+    put(Cf::Lock, "written").unwrap();
+    put(Cf::Data, "ingested key").unwrap();
+    // The ingestion flushes only its own column family, so the first file of the log is still needed.
+    engine.ingest_file(Cf::Data, engine.sorted_file(&|put| put(b"ingested key", b"1")).unwrap()).unwrap();
+    engine.sync().unwrap();
+    let wals = names(path, ".log");
+    assert_eq!(wals.len(), 2, "{wals:?}");
+    let name = wals.iter().min().unwrap();
+    let zeros = vec![0; fs::read(path.join(name)).unwrap().len()];
+    for form in [Some(&zeros[..]), None] {
+        let outcome = read_state(copy_with(path, name, form).path());
+        assert!(matches!(outcome, Err(EngineError::Corrupt(_))), "{outcome:?}");
+    }
+}

@@ -53,8 +53,10 @@ async fn a_dead_founder_neither_holds_up_wait_ready_nor_warns() {
         log.lines().any(|line| line.contains("a peer is away") && line.contains(&cluster.nodes()[2].address())),
         "{log}"
     );
+    // After `kill -9`, raft-engine warns that it cuts off the preallocated end of its log.
+    let lines = log.lines().filter(|line| !line.contains("Truncating log file"));
     let loud = Vec::from_iter(
-        log.lines().filter(|line| [" WARN ", " ERROR ", "Error(", "source:"].iter().any(|mark| line.contains(mark))),
+        lines.filter(|line| [" WARN ", " ERROR ", "Error(", "source:"].iter().any(|mark| line.contains(mark))),
     );
     assert!(loud.is_empty(), "{loud:#?}");
 }

@@ -4,6 +4,7 @@
 //!   the file CURRENT it creates an empty database. So the [`SyncLedger`] has the manifest's name and checksum.
 //! - It replays its write-ahead log only up to the first bad record. So each sync writes its number to the database and
 //!   to the ledger, and the two are compared after recovery.
+//! - It takes zeros in that log for padding, and goes on with later records. So the ledger has the log's checksums too.
 //! - It verifies a block only when it reads it. So it records a checksum of each whole SST file, for the scrubber.
 
 use std::{
@@ -31,7 +32,7 @@ use crate::{
 /// Enters the state engine's syncs in the ledger.
 pub(super) struct StateLedger {
     ledger: Arc<SyncLedger>,
-    /// The number of the last sync. The lock also lets only one thread at a time record the manifest.
+    /// The number of the last sync. The lock also lets only one thread at a time record files.
     syncs: Mutex<u64>,
 }
 
@@ -48,10 +49,22 @@ fn manifest_number(path: &Path) -> Option<u64> {
     path.file_name()?.to_str()?.strip_prefix("MANIFEST-")?.parse().ok()
 }
 
-/// Fails with `Corrupt` if the manifest in `directory` lacks something that was synced. Call it before the database is
-/// opened, because RocksDB then deletes the files that its manifest does not name.
-pub(super) fn check_manifest(ledger: &SyncLedger, directory: &Path) -> Result<(), EngineError> {
-    let newest = ledger.files_in(directory).into_iter().max_by_key(|file| manifest_number(&file.path));
+fn is_wal(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "log")
+}
+
+/// Fails with `Corrupt` if the manifest or the write-ahead log in `directory` lacks something that was synced. Call it
+/// before the database is opened, because RocksDB then deletes that log, and the files that its manifest does not name.
+pub(super) fn check_files(ledger: &SyncLedger, directory: &Path) -> Result<(), EngineError> {
+    let (wals, manifests): (Vec<_>, Vec<_>) =
+        ledger.files_in(directory).into_iter().partition(|file| is_wal(&file.path));
+    // Only RocksDB knows whether it still needs a missing file of the log.
+    for wal in wals.iter().filter(|wal| wal.path.exists()) {
+        if let Some(defect) = wal.defect(&mut |_| {}).map_err(|e| file_error(&wal.path, &e))? {
+            return Err(EngineError::Corrupt(defect));
+        }
+    }
+    let newest = manifests.into_iter().max_by_key(|file| manifest_number(&file.path));
     let Some(expected) = newest else { return Ok(()) };
     let defect = match current_manifest(directory).map_err(|e| file_error(directory, &e))? {
         Some(path) if path == expected.path => expected.defect(&mut |_| {}).map_err(|e| file_error(&path, &e))?,
@@ -75,7 +88,7 @@ impl StateLedger {
             )));
         }
         let state_ledger = StateLedger { ledger, syncs: Mutex::new(syncs) };
-        state_ledger.record_manifest(db)?;
+        state_ledger.record_files(db)?;
         Ok(state_ledger)
     }
 
@@ -87,24 +100,25 @@ impl StateLedger {
         db.flush_wal(true).map_err(io)?;
         self.ledger.set_state_syncs(*syncs).map_err(|e| file_error(db.path(), &e))?;
         drop(syncs);
-        self.record_manifest(db)
+        self.record_files(db)
     }
 
-    /// Syncs the manifest, and enters it in the ledger instead of an earlier one.
-    pub(super) fn record_manifest(&self, db: &DB) -> Result<(), EngineError> {
+    /// Syncs the manifest and the files of the write-ahead log, and enters them in the ledger instead of earlier ones.
+    pub(super) fn record_files(&self, db: &DB) -> Result<(), EngineError> {
         let _only_recorder = self.syncs.lock();
         let record = || {
-            let Some(path) = current_manifest(db.path())? else { return Ok(()) };
-            let file = File::open(&path)?;
-            let (bytes, known_bytes) = (file.metadata()?.len(), self.ledger.synced_bytes(&path));
-            if known_bytes == 0 {
-                sync_parent(&path)?;
+            let Some(manifest) = current_manifest(db.path())? else { return Ok(()) };
+            self.record_file(&manifest)?;
+            let mut live = vec![manifest];
+            for entry in fs::read_dir(db.path())? {
+                let path = entry?.path();
+                match is_wal(&path).then(|| self.record_file(&path)) {
+                    Some(Ok(())) => live.push(path),
+                    Some(Err(error)) if error.kind() != ErrorKind::NotFound => return Err(error),
+                    _ => {}
+                }
             }
-            if bytes > known_bytes {
-                file.sync_data()?;
-                self.ledger.record(&path, &file, bytes)?;
-            }
-            let mut earlier = self.ledger.files_in(db.path()).into_iter().filter(|file| file.path != path);
+            let mut earlier = self.ledger.files_in(db.path()).into_iter().filter(|file| !live.contains(&file.path));
             earlier.try_for_each(|file| self.ledger.forget(&file.path))
         };
         match record() {
@@ -112,11 +126,24 @@ impl StateLedger {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             // Until the next call succeeds, the ledger only knows less than it could.
             Err(error) if matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM)) => {
-                tracing::warn!(%error, "the manifest cannot be entered in the sync ledger");
+                tracing::warn!(%error, "RocksDB's files cannot be entered in the sync ledger");
                 Ok(())
             }
             outcome => outcome.map_err(|e| file_error(db.path(), &e)),
         }
+    }
+
+    fn record_file(&self, path: &Path) -> io::Result<()> {
+        let file = File::open(path)?;
+        let (bytes, known_bytes) = (file.metadata()?.len(), self.ledger.synced_bytes(path));
+        if bytes <= known_bytes {
+            return Ok(());
+        }
+        if known_bytes == 0 {
+            sync_parent(path)?;
+        }
+        file.sync_data()?;
+        self.ledger.record(path, &file, bytes)
     }
 }
 

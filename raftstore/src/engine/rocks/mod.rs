@@ -126,7 +126,7 @@ impl RocksEngine {
     pub fn open_checked(directory: &Path, options: RocksOptions, integrity: Integrity) -> Result<Self, EngineError> {
         let Integrity { ledger, damage } = integrity;
         super::writable_directory(directory)?;
-        ledger.iter().try_for_each(|ledger| integrity::check_manifest(ledger, directory))?;
+        ledger.iter().try_for_each(|ledger| integrity::check_files(ledger, directory))?;
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
         let families = CF_NAMES.map(|(cf, name)| {
             let mut family = family_options(cf, options.memtable_bytes, &cache);
@@ -151,14 +151,14 @@ impl RocksEngine {
         })
     }
 
-    /// Returns the checksums of the SST files, and brings that of the manifest up to date in the ledger.
+    /// Returns the checksums of the SST files, and brings those of RocksDB's other files up to date in the ledger.
     pub fn file_checksums(&self) -> Result<Vec<FileChecksum>, EngineError> {
-        self.record_manifest()?;
+        self.record_files()?;
         integrity::table_checksums(&self.db)
     }
 
-    fn record_manifest(&self) -> Result<(), EngineError> {
-        self.ledger.as_ref().map_or(Ok(()), |ledger| ledger.record_manifest(&self.db))
+    fn record_files(&self) -> Result<(), EngineError> {
+        self.ledger.as_ref().map_or(Ok(()), |ledger| ledger.record_files(&self.db))
     }
 
     fn scratch_file(&self) -> PathBuf {
@@ -171,7 +171,7 @@ impl RocksEngine {
         options.set_move_files(true);
         self.db.ingest_external_file_cf_opts(self.family(cf)?, &options, paths).map_err(reporting(&self.damage))?;
         // Only the manifest knows of these files, so the ledger must have it before their log entry counts as applied.
-        self.record_manifest()
+        self.record_files()
     }
 
     fn family(&self, cf: Cf) -> Result<&ColumnFamily, EngineError> {
