@@ -27,7 +27,8 @@ CREATE FUNCTION abs(int) RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 4 - $1';
 CREATE FUNCTION to_mood(int) RETURNS mood LANGUAGE sql IMMUTABLE
     AS $$SELECT CASE $1 WHEN 1 THEN 'sad'::app.mood ELSE 'glad' END$$;
 CREATE OPERATOR === (function = same_parity, leftarg = int, rightarg = int);
-CREATE OPERATOR >= (function = same_parity, leftarg = int, rightarg = int);
+CREATE FUNCTION even_sum(int, int) RETURNS bool LANGUAGE sql IMMUTABLE AS 'SELECT ($1 + $2) % 2 = 0';
+CREATE OPERATOR >= (function = even_sum, leftarg = int, rightarg = int);
 CREATE CAST (int AS mood) WITH FUNCTION to_mood;
 CREATE AGGREGATE product(int) (sfunc = int4mul, stype = int);
 CREATE TABLE names AS SELECT 'al'::citext AS name, 3 AS k;
@@ -47,7 +48,7 @@ FROM concat_ws(' AND ',
     $$%1$s = 'al' AND %1$s IN ('al', 'cy') AND %1$s::text <> 'al' AND replace(%1$s, 'a', 'x') = 'xl' AND coalesce(%1$s, '') ~ '^a'$$,
     $$%2$s = 'al' AND %2$s LIKE 'a%%' AND %2$s IN ('al', 'cy')$$,
     $$%3$s ? 'a' AND %4$s <@ 'a.b' AND %4$s <@ ANY ('{a.b,z}'::ltree[])$$,
-    $$%5$s === ANY (ARRAY[3, 5]) AND %5$s >= 3 AND abs(%5$s) = 3 AND pg_catalog.abs(%5$s) = 1 AND 2 OPERATOR(pg_catalog.>=) 1$$,
+    $$%5$s === 3 AND %5$s === ANY (ARRAY[3, 5]) AND %5$s >= 3 AND abs(%5$s) = 3 AND pg_catalog.abs(%5$s) = 1 AND 2 OPERATOR(pg_catalog.>=) 1$$,
     $$%6$s COLLATE caseless = 'al'$$) AS template \gset
 
 CREATE VIEW v AS SELECT id FROM t WHERE :condition AND :user_cast AND :subqueries;
@@ -80,8 +81,8 @@ CREATE FUNCTION returned(c citext, m mail, h hstore, l ltree, n int, s text) RET
 CREATE FUNCTION atomic() RETURNS SETOF text BEGIN ATOMIC SELECT id FROM t WHERE :condition AND :subqueries; END;
 CREATE FUNCTION defaulted(given bool DEFAULT :constant) RETURNS bool LANGUAGE sql AS 'SELECT given';
 CREATE VIEW defaulting AS SELECT holds FROM log;
-ALTER VIEW defaulting ALTER holds SET DEFAULT (:constant);
-CREATE STATISTICS of_condition ON (c = 'al' AND h ? 'a' AND n === ANY (ARRAY[3, 5])), (s COLLATE caseless = 'al'), (n >= 3) FROM t;
+ALTER VIEW defaulting ALTER holds SET DEFAULT ('Al'::citext = 'al' AND 1 >= 3);
+CREATE STATISTICS of_condition ON (c = 'al' AND h ? 'a'), (n === ANY (ARRAY[3, 5])), (s COLLATE caseless = 'al'), (n >= 3) FROM t;
 CREATE PUBLICATION filtered FOR TABLE checked WHERE (pg_catalog.abs(n) OPERATOR(pg_catalog.>=) 2) WITH (publish = insert);
 -- A text that is shown under this search path must name what the path hides.
 SELECT pg_get_expr(polqual, polrelid) ~ 'OPERATOR\(pg_catalog.>=\) 1', pg_get_expr(polqual, polrelid) ~ 'pg_catalog.abs\(n\)' FROM pg_policy WHERE polname = 'reads';
