@@ -35,11 +35,13 @@ impl Service {
         let steps = if is_admitted { self.steps_for(now, store) } else { vec![] };
         let state = self.state.lock();
         let gone = stale.iter().filter_map(|replica| without(&state.cluster, replica)).collect();
+        // Until its first report, a new PD knows only the region's initial peers. Nodes must not search for PD there.
+        let pd_region = state.cluster.region(PD_REGION).filter(|view| view.term > proto::Term(0));
         Ok(HeartbeatResponse {
             pd_term: self.settings.term.0,
             refusal,
             leader: Some(self.settings.me.into()),
-            pd_region: state.cluster.region(PD_REGION).map(|v| (&v.region).into()),
+            pd_region: pd_region.map(|view| (&view.region).into()),
             steps,
             gone,
             store_count: state.cluster.store_count() as u64,

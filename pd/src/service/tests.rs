@@ -425,6 +425,12 @@ async fn a_recovery_that_a_store_reports_begins_one_durable_timeline() {
 }
 
 #[tokio::test]
+async fn a_new_pd_does_not_pass_the_initial_peers_of_its_region_on() {
+    let pd = lead(&Arc::default(), 5, now(0)).await;
+    assert_eq!(pd.heartbeat(now(0), beat(2, now(0))).await.expect("leads").pd_region, None);
+}
+
+#[tokio::test]
 async fn timestamps_do_not_wait_for_the_picture() {
     let pd = lead(&Arc::new(Region1::default()), 5, now(0)).await;
     report_all(&pd, now(0)).await;
