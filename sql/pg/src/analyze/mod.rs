@@ -23,6 +23,7 @@ pub mod qualifiers;
 mod renamed_labels;
 mod row_filter;
 pub(crate) mod row_security;
+mod row_types;
 mod row_versions;
 mod rule_statements;
 pub mod securables;

@@ -6,7 +6,7 @@ use rupg_pgcatalog::builtin::{self, SessionType};
 use crate::{
     catalog::{aliases, domain_checks},
     extensions::base_type,
-    oids::{C, SQL, object_of},
+    oids::{C, SQL, object_of, table_of_type},
 };
 
 /// Converts a catalog's user-defined types, functions and operators to the rupg library's `SessionType` entries. SQL
@@ -43,6 +43,19 @@ pub(crate) fn of(names: &crate::AnalyzerCatalog, shown: bool) -> Vec<SessionType
     all.iter_mut().for_each(|known| domain_checks::use_overrides(known, names));
     add_aliases(&mut all, catalog, shown);
     all
+}
+
+/// Returns whether `catalog` has a use of a table's row type that a statement's tree would not show: in the body of a
+/// function, or inside another type.
+pub(super) fn has_hidden_row_type(catalog: &Catalog) -> bool {
+    let columns = catalog.relations().flat_map(|relation| &relation.columns).map(|column| column.ty);
+    let bases = catalog.types().filter_map(|row| match (&row.domain, &row.range) {
+        (Some(domain), _) => Some(domain.base),
+        (_, Some(RangePart::Range(range))) => Some(range.subtype),
+        _ => None,
+    });
+    catalog.functions().any(|function| function.oid >= FIRST_NORMAL_OID)
+        || columns.chain(bases).any(|part| table_of_type(part).is_some())
 }
 
 /// Lists each user-defined function and operator a second time, in its [synthetic schema](aliases) `pg_object_<id>`, so
