@@ -51,3 +51,14 @@ BEGIN
 END $$;
 SELECT s.n, r.n, checksum(format(reader, source), 'force') FROM sources s, readers r ORDER BY 1, 2;
 SELECT r.n, checksum(format(reader, 'newest'), 'off') FROM readers r ORDER BY 1;
+-- Partitions are read in the order of their bounds, not of their creation.
+CREATE TABLE events (id int PRIMARY KEY, k int) PARTITION BY RANGE (id);
+CREATE TABLE events_2 PARTITION OF events FOR VALUES FROM (1000) TO (2000);
+CREATE TABLE events_3 PARTITION OF events FOR VALUES FROM (2000) TO (4000);
+CREATE TABLE events_1 PARTITION OF events FOR VALUES FROM (0) TO (1000);
+INSERT INTO events SELECT id, k FROM m;
+ANALYZE events;
+SELECT checksum('SELECT array_agg(id) FROM events WHERE k = 1', engine) FROM unnest('{force,off}'::text[]) engine;
+-- A sum of floats follows the order of its input.
+SELECT checksum('SELECT sum(x) FROM (SELECT CASE id WHEN 1 THEN 1e16 WHEN 2 THEN -1e16 ELSE 1 END::float8 AS x
+    FROM m ORDER BY id) sorted', engine) FROM unnest('{force,off}'::text[]) engine;

@@ -475,12 +475,18 @@ impl CatalogSnapshot {
         let speaking: Vec<Table> = self.tables.values().filter(speaking).cloned().collect();
         speaking.into_iter().for_each(|table| self.put(table));
     }
-    /// Returns true if a built-in may be shadowed: some schema that precedes `pg_catalog` on the search path defines an
-    /// operator, or a function named in `functions`.
-    pub fn hides_builtins(&self, functions: &[&str]) -> bool {
-        self.searched.path[..self.searched.builtins_at].iter().any(|schema| {
+    /// Returns true if a name may not mean the built-in: a schema on the search path defines a function named in
+    /// `functions`, or an operator named in `operators`. A better match of the argument types wins from any schema. An
+    /// extension's operators take its own types, so they count only before `pg_catalog`.
+    pub fn hides_builtins(&self, functions: &[&str], operators: &[&str]) -> bool {
+        self.searched.path.iter().enumerate().any(|(at, schema)| {
+            let competes = |operator: &Object| {
+                let mut names = std::iter::once(&operator.name).chain(&operator.others);
+                at < self.searched.builtins_at
+                    || (operator.extension.is_none() && names.any(|name| operators.contains(&name.as_str())))
+            };
             functions.iter().any(|name| self.named(ObjectKind::Function, schema, name).is_some())
-                || self.of_kind(ObjectKind::Operator).any(|operator| operator.schema == *schema)
+                || self.of_kind(ObjectKind::Operator).any(|operator| operator.schema == *schema && competes(operator))
         })
     }
     /// Looks up an object by its kind, schema and name.

@@ -24,7 +24,7 @@ use crate::{
     AnalyzerCatalog, SessionSnapshot,
     analyze::generated_definitions::identity,
     compat::{
-        pg15,
+        late_arbiters, pg15,
         view_writes::{with_writable_views, without_rules},
     },
     extensions, oids,
@@ -610,7 +610,8 @@ impl AnalyzerCatalog {
         let is_unchecked_function = matches!(node, Node::CreateFunctionStmt(_)) && !facts.check_bodies;
         if defined.result.is_err() && (is_unchecked_function || matches!(node, Node::RuleStmt(_))) {
             let mut writable = self.clone();
-            let catalog = with_writable_views(self.catalog())?;
+            let mut catalog = with_writable_views(self.catalog())?;
+            late_arbiters::assume(&mut catalog, node, parsed.text(), &Runtime::naming(facts, self));
             writable.set_catalog(if is_unchecked_function { without_rules(&catalog)? } else { catalog });
             changed = Catalog::clone(self.catalog());
             defined =

@@ -174,7 +174,7 @@ fn row_expansion() {
 }
 
 #[test]
-fn row_lists() {
+fn stored_in_lists() {
     assert_eq!(answer(&[], "SELECT (1, NULL::int) IN ((1, NULL::int), (2, 2))"), "t");
 }
 

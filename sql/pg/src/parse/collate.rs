@@ -7,7 +7,10 @@
 //!
 //! The text is edited rather than the parse tree, because the library parses views, rules and functions itself.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use rupg_analyze::figure_colname;
 use rupg_common::Result;
@@ -92,6 +95,11 @@ fn start_of(node: &Node) -> Option<i32> {
         Node::SubLink(it) => (it.location, it.testexpr.as_ref()),
         Node::A_Expr(it) => (it.location, it.lexpr.as_ref()),
         Node::FuncCall(it) => (it.location, it.args.last().and_then(Option::as_ref)),
+        Node::XmlExpr(it) => (it.location, it.args.first().and_then(Option::as_ref)),
+        Node::GroupingFunc(it) => (it.location, None),
+        Node::BoolExpr(it) => (it.location, it.args.first().and_then(Option::as_ref)),
+        Node::NullTest(it) => (-1, it.arg.as_ref()),
+        Node::BooleanTest(it) => (-1, it.arg.as_ref()),
         Node::A_Indirection(it) => (-1, it.arg.as_ref()),
         Node::CollateClause(it) => (-1, it.arg.as_ref()),
         // The cast of `text 'a'` has no location of its own.
@@ -100,6 +108,16 @@ fn start_of(node: &Node) -> Option<i32> {
         _ => return None,
     };
     Some(own).filter(|own| *own >= 0).into_iter().chain(inner.and_then(start_of)).min()
+}
+
+/// Returns the first token of `operand`, which ends before the token `end`, with the parentheses around its first part.
+pub(crate) fn operand_start(tokens: &Tokens<'_>, operand: &Node, end: usize) -> Option<usize> {
+    let (first, mut depth, mut lowest) = (tokens.at(start_of(operand)?)?, 0_isize, 0);
+    for at in first..end {
+        depth += isize::from(tokens.word(at) == "(") - isize::from(tokens.word(at) == ")");
+        lowest = lowest.min(depth);
+    }
+    first.checked_add_signed(lowest)
 }
 
 /// Returns true if an output column takes its name from the operand of a COLLATE clause.
@@ -133,7 +151,7 @@ fn untyped_clauses(call: &FuncCall) -> Vec<i32> {
 }
 
 /// Appends the children of a parse node that may contain expressions, also for DDL.
-fn parts<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
+pub(crate) fn parts<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
     match node {
         Node::RawStmt(it) => out.extend(&mut it.stmt),
         Node::ViewStmt(it) => out.extend(&mut it.query),
@@ -168,6 +186,8 @@ struct MarkerWriter<'a> {
     /// The number of markers that begin at each byte offset.
     openings: BTreeMap<usize, usize>,
     edits: Edits,
+    /// The locations of the clauses that were handled.
+    clauses: BTreeSet<i32>,
     /// The clauses that were removed from the keys of an index or of ON CONFLICT.
     keys: Vec<KeyCollation>,
     literal_types: LiteralTypes,
@@ -222,7 +242,9 @@ impl MarkerWriter<'_> {
     }
 
     fn clause(&mut self, location: i32, operand: Option<&Node>) -> Option<()> {
-        let (keyword, first) = (self.tokens.at(location)?, self.tokens.at(start_of(operand?)?)?);
+        // The tree repeats the left operand of an IN list that was spelled out.
+        let keyword = self.tokens.at(location).filter(|_| self.clauses.insert(location))?;
+        let first = operand_start(&self.tokens, operand?, keyword)?;
         let (cast, flag) = match self.literal_types.remove(&location) {
             Some(LiteralType::NotCollatable) => {
                 let clause = self.tokens.span(keyword..name_at(&self.tokens, keyword + 1).end);
@@ -233,13 +255,7 @@ impl MarkerWriter<'_> {
             Some(LiteralType::Unknown) => (String::new(), ",true"),
             None => (String::new(), ""),
         };
-        // The operand also includes the parentheses that were opened before its first token.
-        let (mut depth, mut lowest) = (0_isize, 0);
-        for at in first..keyword {
-            depth += isize::from(self.tokens.word(at) == "(") - isize::from(self.tokens.word(at) == ")");
-            lowest = lowest.min(depth);
-        }
-        self.mark(first.checked_add_signed(lowest)?, keyword, &cast, flag);
+        self.mark(first, keyword, &cast, flag);
         Some(())
     }
 
@@ -313,8 +329,8 @@ impl MarkerWriter<'_> {
 }
 
 fn writer(text: &str) -> MarkerWriter<'_> {
-    let (openings, edits, keys) = Default::default();
-    MarkerWriter { tokens: Tokens::new(text), openings, edits, keys, literal_types: LiteralTypes::new() }
+    let (openings, edits, clauses, keys) = Default::default();
+    MarkerWriter { tokens: Tokens::new(text), openings, edits, clauses, keys, literal_types: LiteralTypes::new() }
 }
 
 /// Returns the name of the column that an index key consists of, apart from a COLLATE clause.

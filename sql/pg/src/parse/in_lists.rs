@@ -26,24 +26,28 @@ pub(crate) fn spell_out(node: &mut Node) {
     }
 }
 
-/// Returns the comparisons that replace an IN list, or `None` if the rupg library already handles the list correctly.
-fn compared(list: &A_Expr) -> Option<Node> {
+/// Returns for each item of an IN list whether it is compared by itself, or `None` if the rupg library already handles
+/// the list correctly.
+pub(crate) fn single_items(list: &A_Expr) -> Option<Vec<bool>> {
     let Some(Node::List(items)) = &list.rexpr else { return None };
     let of_rows = matches!(list.lexpr, Some(Node::RowExpr(_)));
     if items.len() < 2 && !of_rows {
         return None;
     }
+    let mut are_single =
+        Vec::from_iter(items.iter().map(|item| of_rows || item.clone().as_mut().is_some_and(reads_column)));
+    if are_single.iter().filter(|is_single| !**is_single).count() == 1 {
+        are_single.fill(true);
+    }
+    are_single.contains(&true).then_some(are_single)
+}
+
+/// Returns the comparisons that replace an IN list, or `None` if the rupg library already handles the list correctly.
+fn compared(list: &A_Expr) -> Option<Node> {
+    let Some(Node::List(items)) = &list.rexpr else { return None };
     let (mut apart, mut together) = (List::new(), List::new());
-    for mut item in items.iter().cloned() {
-        let alone = of_rows || item.as_mut().is_some_and(reads_column);
-        if alone { apart.push(item) } else { together.push(item) }
-    }
-    if apart.is_empty() {
-        return None;
-    }
-    if together.len() == 1 {
-        apart.clone_from(items);
-        together.clear();
+    for (is_single, item) in single_items(list)?.into_iter().zip(items.iter().cloned()) {
+        if is_single { apart.push(item) } else { together.push(item) }
     }
     let excludes = matches!(list.name.last(), Some(Some(Node::String(name))) if &**name == "<>");
     let without_items = A_Expr { rexpr: None, ..list.clone() };

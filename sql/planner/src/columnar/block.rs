@@ -1,7 +1,10 @@
 //! Makes a query self-contained for the columnar engine: constants folded, tables attached, and session-dependent
 //! values turned into arguments.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use catalog::Table;
 use pg::{
@@ -65,12 +68,11 @@ fn add_relation(
         members,
     };
     // Include only the partitions that the row-at-a-time plan scans. The pruned ones have no matching rows, and the
-    // statement takes no table lock on them.
-    let mut members = Vec::new();
-    for oid in
-        state.request.statement.names().family(relation.oid).into_iter().filter(|_| table.family.has_others_rows())
-    {
-        if let Some(scan) = scans.iter().find(|scan| oids::oid_of(scan.table.id) == oid) {
+    // statement takes no table lock on them. Both engines read them in the same order.
+    let (family, mut members) = (BTreeSet::from_iter(state.request.statement.names().family(relation.oid)), Vec::new());
+    for scan in scans.iter().filter(|_| table.family.has_others_rows()) {
+        let oid = oids::oid_of(scan.table.id);
+        if family.contains(&oid) && !members.contains(&oid) {
             tables.entry(oid).or_insert_with(|| entry(&scan.table, Vec::new()));
             members.push(oid);
         }

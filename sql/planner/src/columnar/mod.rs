@@ -112,7 +112,8 @@ fn scans_below<'p>(state: &'p PlannerState, root: &'p Node) -> (Vec<&'p Scan>, f
         match &*node.kind {
             NodeKind::Scan(scan) => scans.push(scan),
             NodeKind::CteScan(scan) if ctes.insert(scan.cte) => nodes.push(&state.ctes[scan.cte].root),
-            _ => nodes.extend(node.inputs()),
+            // Reversed, so that the scans of partitions come out in the order in which the executor reads them.
+            _ => nodes.extend(node.inputs().into_iter().rev()),
         }
         exprs.extend(node.exprs());
         while let Some(expr) = exprs.pop() {

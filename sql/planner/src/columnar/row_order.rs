@@ -4,9 +4,10 @@
 //! on to DISTINCT ON, LIMIT, window functions and the client, and applications rely on that. The engine works on
 //! partitions in parallel, so it gets no such block. The block's subqueries are still offered to it one by one.
 
+use catalog::types::PgType;
 use pg::{
     AnalyzerCatalog,
-    tree::{ExprKind, FrameMode, FromItem, Query, Relation, SecurityGate, SetKind, SortGroup},
+    tree::{Expr, ExprKind, FrameMode, FromItem, Query, Relation, SecurityGate, SetKind, SortGroup},
 };
 
 /// The order in which the executor returns the rows of a query, weakest first.
@@ -33,7 +34,10 @@ pub(super) fn is_kept(query: &Query, names: &AnalyzerCatalog) -> bool {
 fn output_order(query: &Query, names: &AnalyzerCatalog) -> Option<RowOrder> {
     let mut order = input_order(query, names)?;
     let has_key = |keys: &[SortGroup], key: &SortGroup| keys.iter().any(|own| own.target == key.target);
-    // The engine has no aggregate that depends on the order of its input, so only the order of the groups is left.
+    // Of the engine's aggregates, only those over floats depend on the order of their input: by rounding, and by -0.
+    if query.grouped && order >= RowOrder::Sorted && aggregates_floats(query) {
+        return None;
+    }
     let of_groups = |input: RowOrder, keys: &[SortGroup]| {
         let is_replaced = keys.iter().all(|key| has_key(&query.sort, key));
         if input >= RowOrder::Sorted && !is_replaced { RowOrder::SortedInput } else { RowOrder::Unspecified }
@@ -61,6 +65,13 @@ fn output_order(query: &Query, names: &AnalyzerCatalog) -> Option<RowOrder> {
 /// An ORDER BY below the clause always counts, as it breaks the ties. A weaker order counts if the clause `lacks_keys`.
 fn after_clause(input: RowOrder, lacks_keys: bool, output: RowOrder) -> Option<RowOrder> {
     (input == RowOrder::Unspecified || (input < RowOrder::Sorted && !lacks_keys)).then_some(output)
+}
+
+fn aggregates_floats(query: &Query) -> bool {
+    let is_float = |expr: &Expr| [PgType::Float4.oid(), PgType::Float8.oid()].contains(&expr.ty);
+    let mut is_over_floats =
+        |expr: &Expr, _| matches!(&expr.kind, ExprKind::Agg(call) if call.args.iter().any(is_float)).then_some(());
+    query.exprs().into_iter().any(|expr| expr.find(0, &mut is_over_floats).is_some())
 }
 
 /// Returns whether the query has a window function that depends on the rows' positions, and has no ORDER BY of its own.

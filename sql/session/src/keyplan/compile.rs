@@ -23,6 +23,11 @@ use crate::{
     },
 };
 
+/// The built-in functions that a key plan can call.
+const FUNCTIONS: &[&str] = &["now", "transaction_timestamp", "nextval"];
+/// The built-in operators that a key plan can apply.
+const OPERATORS: &[&str] = &["=", "<>", "<", "<=", ">", ">=", "+", "-", "*", "/", "%"];
+
 /// A plan and its parameters' types.
 pub struct CompiledPlan {
     /// The compiled plan.
@@ -42,7 +47,7 @@ pub fn compile(
     params: StatementInputs,
 ) -> Result<CompiledPlan> {
     let compiled = match statement {
-        _ if catalog.hides_builtins(&["now", "transaction_timestamp", "nextval"]) => Err(CompileError::Unknown),
+        _ if catalog.hides_builtins(FUNCTIONS, OPERATORS) => Err(CompileError::Unknown),
         // Key plans convert between strings and other types without a look at the user's casts.
         _ if catalog.of_kind(pg::ObjectKind::Cast).any(|cast| cast.others == [pg::REPLACES_CONVERSION]) => {
             Err(CompileError::Unknown)

@@ -18,7 +18,7 @@ use crate::{
     Address, AnalyzerCatalog, Object, ObjectKind, SessionSnapshot,
     catalog::aliases,
     compat::{
-        row_lists,
+        late_arbiters, stored_in_lists,
         view_writes::{with_writable_views, without_rules},
     },
     oids,
@@ -26,7 +26,6 @@ use crate::{
     parse::{
         collate::{self, Parentheses},
         parsed::{parse, qualified, quoted},
-        tokens::{Edits, Tokens},
     },
     runtime::Runtime,
 };
@@ -79,9 +78,7 @@ impl AnalyzerCatalog {
 
     /// Returns a definition with the workarounds for the rupg library applied, and its user-defined casts written out.
     fn corrected_definition(&self, text: &str, facts: &SessionSnapshot) -> Result<String> {
-        let mut edits = Edits::default();
-        row_lists::spell_out(&Tokens::new(text), &mut edits);
-        let text = &*edits.apply(text).unwrap_or_else(|| text.to_owned());
+        let text = &*stored_in_lists::spell_out(text);
         let Some(parsed) = parse(text)?.pop() else { return Ok(text.to_owned()) };
         let corrected = parsed.corrected(&[], || Runtime::naming(facts, self))?.map(|(corrected, _)| corrected);
         let written = self.with_casts(corrected.as_ref().unwrap_or(&parsed), &Params::default(), facts)?;
@@ -326,12 +323,15 @@ impl Binder<'_> {
     }
 
     fn references(&self) -> Result<References> {
-        let (catalog, copy) = self.with_copy(&Runtime::naming(self.facts, self.old))?;
+        let runtime = Runtime::naming(self.facts, self.old);
+        let (catalog, copy) = self.with_copy(&runtime)?;
         match self.references_in(&catalog, copy) {
-            Err(_) if copy != 0 && matches!(self.tree, Node::CreateFunctionStmt(_)) => {
-                self.references_in(&without_rules(&with_writable_views(&catalog)?)?, copy)
+            Err(_) if copy != 0 => {
+                let mut lenient = with_writable_views(&catalog)?;
+                late_arbiters::assume(&mut lenient, &self.tree, self.text, &runtime);
+                let is_function = matches!(self.tree, Node::CreateFunctionStmt(_));
+                self.references_in(&if is_function { without_rules(&lenient)? } else { lenient }, copy)
             }
-            Err(_) if copy != 0 => self.references_in(&with_writable_views(&catalog)?, copy),
             result => result,
         }
     }

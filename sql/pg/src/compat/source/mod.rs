@@ -13,8 +13,8 @@ use rupg_sql::nodes::{CommonTableExpr, List, Node, RangeVar, ResTarget, SelectSt
 
 use self::scope::{RowVariable, Scope, is_star, strings};
 use super::{
-    any_array, computed_fields, conflict_defaults, function_alias, row_expansion, row_lists, set_values,
-    standard_domains, text_casts,
+    any_array, computed_fields, conflict_defaults, function_alias, row_expansion, set_values, standard_domains,
+    stored_in_lists, text_casts,
 };
 use crate::{
     ParsedStatement, Result,
@@ -161,7 +161,6 @@ pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Ed
 pub(crate) fn script_edits(text: &str, scope: &Scope<'_>) -> Edits {
     let mut all = newer_keywords::quotes(text);
     text_casts::mark(text, scope.env, &mut all);
-    row_lists::spell_out(&Tokens::new(text), &mut all);
     for statement in rupg_sql::parse(text).into_iter().flat_map(|(list, _)| list) {
         if let Some(Node::RawStmt(raw)) = statement
             && let Some(mut statement) = raw.stmt
@@ -181,9 +180,10 @@ pub(crate) fn sql_body(function: &Function, env: &dyn Env) -> Option<String> {
     for (at, of) in (0..function.argnames.len()).filter(is_input).zip(&function.argtypes) {
         scope.declare(&function.argnames[at], *of);
     }
-    let marked = crate::parse::collate::marked_with(&function.src, &|statement| literal_types(statement, &scope));
-    let source = marked.as_deref().unwrap_or(&function.src);
-    script_edits(source, &scope).apply(source).or(marked)
+    let source = stored_in_lists::spell_out(&function.src);
+    let marked = crate::parse::collate::marked_with(&source, &|statement| literal_types(statement, &scope));
+    let source = marked.as_deref().unwrap_or(&source);
+    script_edits(source, &scope).apply(source).or_else(|| (source != function.src).then(|| source.to_owned()))
 }
 
 /// A walk over a parse tree that collects the text edits for all workarounds. It moves nodes out of the tree, which is
