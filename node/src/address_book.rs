@@ -45,6 +45,17 @@ impl AddressBook {
         news
     }
 
+    /// Merges the store records of a peer. They count only for unknown stores and later starts, because they may be
+    /// older than what PD has said.
+    pub fn add_newer(&self, records: &[wire::Store]) {
+        let mut stores = self.stores.write();
+        for record in records {
+            if stores.get(&StoreId(record.id)).is_none_or(|known| known.boot_id < record.boot_id) {
+                stores.insert(StoreId(record.id), record.clone());
+            }
+        }
+    }
+
     /// Updates the address of the store with this data directory UUID, if `boot_id` shows that it has restarted since
     /// the known address was recorded. Returns whether the address changed. Unknown UUIDs are ignored.
     pub fn seen_at(&self, uuid: &[u8], boot_id: u64, address: &str) -> bool {

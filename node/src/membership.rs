@@ -191,7 +191,7 @@ impl Membership {
         }
         let (mut said, mut rounds) = (String::new(), 0);
         loop {
-            let answers = self.ask_all(rpc, clock).await;
+            let answers = self.ask_all(rpc, clock, Vec::new()).await;
             let reason = match self.decide(&answers)? {
                 NextAction::Again => continue,
                 NextAction::Done(founded) => return Ok(founded),
@@ -244,11 +244,13 @@ impl Membership {
         })
     }
 
-    async fn ask_all(&self, rpc: &dyn NodeRpc, clock: &dyn Clock) -> Answers {
+    /// Probes the `--join` addresses, and those of `others` that are not this node's.
+    pub(crate) async fn ask_all(&self, rpc: &dyn NodeRpc, clock: &dyn Clock, mut others: Vec<String>) -> Answers {
         let (question, targets) = {
             let state = self.state.lock();
             (ProbeRequest { boot_id: state.identity.boot_id, ..state.founding.question() }, state.founding.targets())
         };
+        others.retain(|address| *address != self.address && !targets.contains(address));
         let ask = |at: String| {
             let question = question.clone();
             async move {
@@ -256,7 +258,7 @@ impl Membership {
                 (at, answer)
             }
         };
-        join_all(targets.into_iter().map(ask)).await
+        join_all(targets.into_iter().chain(others).map(ask)).await
     }
 
     async fn hand(&self, rpc: &dyn NodeRpc, clock: &dyn Clock, to: Vec<String>, record: FoundingRecord) {
@@ -284,7 +286,7 @@ impl Membership {
         heard: impl Fn(&Answers) + Send,
     ) -> Option<String> {
         loop {
-            let answers = self.ask_all(rpc, clock).await;
+            let answers = self.ask_all(rpc, clock, Vec::new()).await;
             heard(&answers);
             let stray = self.state.lock().founding.stray(&answers);
             if stray.is_some() || answers.iter().all(|(_, answer)| answer.is_ok()) {

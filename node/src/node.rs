@@ -40,6 +40,7 @@ use crate::{
     load::LoadMeter,
     membership::FoundingOutcome,
     operator_steps::StepRunner,
+    pd::discovery::PdDiscovery,
     pd::{
         client::PdClientDrivers,
         heartbeat::{Heartbeat, region_status},
@@ -237,6 +238,9 @@ impl Node {
                 Peers { cluster, own_address: self.config.address.clone(), book: self.book.clone(), pd: pd.clone() };
             self.drivers.spawn.spawn(Box::pin(links.run(peers, self.drivers.spawn.clone())));
         }
+        let Drivers { rpc, clock, .. } = self.drivers.clone();
+        let (membership, book) = (self.membership.clone(), self.book.clone());
+        self.drivers.spawn.spawn(Box::pin(PdDiscovery { cluster, membership, book, pd: pd.clone(), rpc, clock }.run()));
         let store = match founded {
             FoundingOutcome::As(store) => {
                 let founded = Some(wire::ClusterVersion::at(record.cluster_version));
@@ -598,13 +602,19 @@ impl Node {
 
 /// The handlers of other nodes' calls. They may also be called before the node has started.
 impl Node {
-    /// Answers another node's request for this node's identity. Nodes send such probes to bootstrap or join a cluster.
+    /// Answers another node's request for this node's identity. Nodes send such probes to bootstrap or join a cluster, and
+    /// to find PD.
     pub fn probe(&self, request: &ProbeRequest) -> ProbeResponse {
         let answer = self.membership.probe(request);
         if answer.refusal.is_empty() {
             self.seen_at(&request.uuid, request.boot_id, &request.address);
         }
-        answer
+        let candidates = self.running.get().into_iter().flat_map(|running| running.pd.candidates());
+        ProbeResponse {
+            stores: self.book.records(),
+            pd_candidates: candidates.map(|store| store.0).collect(),
+            ..answer
+        }
     }
 
     /// Handles a bootstrap message from another node, with the new cluster's id and initial members (the founding

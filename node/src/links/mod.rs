@@ -89,7 +89,7 @@ impl LinkMonitor {
 
     /// Pings the peers and updates the routes, until the node stops.
     pub(crate) async fn run(self: Arc<Self>, peers: Peers, spawn: Arc<dyn Spawn>) {
-        let request = PingRequest { cluster_id: self.cluster.get_or_init(|| peers.cluster).0 };
+        let cluster_id = self.cluster.get_or_init(|| peers.cluster).0;
         let (mut relays, mut lacked_pd) = (BTreeMap::new(), false);
         loop {
             let with_address = |store| Some((store, peers.book.address(store).filter(|at| *at != peers.own_address)?));
@@ -104,6 +104,7 @@ impl LinkMonitor {
             for peer in due {
                 let (monitor, address) = (self.clone(), addresses[&peer].clone());
                 spawn.spawn(Box::pin(async move {
+                    let request = PingRequest { cluster_id, ..PingRequest::default() };
                     let answer = monitor.driver.ping(&address, request).await.ok();
                     monitor.table.lock().end_ping(monitor.clock.now(), peer, answer);
                 }));

@@ -127,7 +127,8 @@ impl LinkTable {
         let entry = |(store, link): (&StoreId, &Link)| {
             Some(wire::LinkLatency { store_id: store.0, latency_us: link.latency(now)?.as_micros() as u32 })
         };
-        wire::PingResponse { links: self.links.iter().filter_map(entry).collect(), reaches_pd: self.reaches_pd }
+        let links = self.links.iter().filter_map(entry).collect();
+        wire::PingResponse { links, reaches_pd: self.reaches_pd, ..Default::default() }
     }
 
     pub(super) fn statuses(&self, now: Instant) -> Vec<LinkStatus> {

@@ -180,6 +180,21 @@ impl PdClient {
             || old != target.candidates
     }
 
+    /// Returns the stores on which this client looks for PD.
+    pub fn candidates(&self) -> Vec<StoreId> {
+        self.inner.target.lock().candidates.clone()
+    }
+
+    /// Also looks for PD on these stores, until PD names the peers of region 1 again.
+    pub(crate) fn add_candidates(&self, stores: impl Iterator<Item = StoreId>) {
+        let candidates = &mut self.inner.target.lock().candidates;
+        for store in stores {
+            if !candidates.contains(&store) {
+                candidates.push(store);
+            }
+        }
+    }
+
     /// Returns the store to try next as PD: the last known one, else a leader of region 1 that was just elected, else
     /// the next peer of region 1.
     fn pick(&self) -> Option<StoreId> {

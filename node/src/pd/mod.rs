@@ -1,6 +1,7 @@
 //! The node's code for PD (the placement driver): running the PD service, sending heartbeats to PD, and the PD client.
 
 pub mod client;
+pub(crate) mod discovery;
 pub mod heartbeat;
 pub mod region_one;
 pub mod role;

@@ -81,7 +81,8 @@ impl StoppedStore {
     pub fn survey(&self) -> Result<RecoverySurvey, RecoveryError> {
         let found = remains(&*self.engine, &*self.log)?;
         let founders = self.identity.record.iter().flat_map(|r| &r.founders).map(|s| s.id);
-        let members = found.iter().flat_map(|r| r.region.peers.iter().map(|p| p.store.0));
+        let regions = found.iter().flat_map(|r| r.unapplied_memberships.iter().chain([&r.region]));
+        let members = regions.flat_map(|region| &region.peers).map(|peer| peer.store.0);
         let told = self.identity.addresses()?;
         let mut known: Vec<_> =
             founders.chain(members).chain(told.iter().map(|s| s.id)).chain([self.store.0]).collect();
@@ -94,6 +95,7 @@ impl StoppedStore {
             last_term: r.last.term.0,
             term: r.term.0,
             taking_snapshot: r.taking_snapshot,
+            unapplied_memberships: r.unapplied_memberships.iter().map(Into::into).collect(),
         };
         Ok(RecoverySurvey {
             format: FORMAT,

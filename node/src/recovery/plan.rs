@@ -29,6 +29,15 @@ struct KnownReplicas<'a> {
     replicas: Vec<(StoreId, &'a ReplicaRemains, Region)>,
 }
 
+impl KnownReplicas<'_> {
+    /// Returns the region with each membership that it may have once the survivors have applied their logs.
+    fn memberships(&self) -> impl Iterator<Item = Region> {
+        let unapplied = self.replicas.iter().flat_map(|(_, remains, _)| &remains.unapplied_memberships);
+        let unapplied = unapplied.filter_map(|region| Region::try_from(region.clone()).ok());
+        unapplied.filter(|region| region.epoch.conf_ver >= self.region.epoch.conf_ver).chain([self.region.clone()])
+    }
+}
+
 /// The administrator's input to a recovery plan.
 pub struct RecoveryOptions<'a> {
     /// The stores that are permanently lost, and must never be started again.
@@ -48,7 +57,7 @@ pub fn make(surveys: &[RecoverySurvey], wishes: &RecoveryOptions<'_>) -> Result<
     let mut rescues = Vec::new();
     let mut left_alone = 0;
     for known in regions.values().filter(|k| !wishes.leave.contains(&k.region.id.0)) {
-        match has_quorum(&known.region, &lost) {
+        match known.memberships().all(|region| has_quorum(&region, &lost)) {
             true => left_alone += 1,
             false => rescues.push(rescue(known, &lost)?),
         }
@@ -246,7 +255,8 @@ fn holes<'a>(ranges: impl Iterator<Item = &'a KeyRange>) -> Vec<KeyRange> {
 }
 
 fn largest_id(surveys: &[RecoverySurvey]) -> u64 {
-    let regions = surveys.iter().flat_map(|s| &s.replicas).filter_map(|r| r.region.as_ref());
+    let replicas = surveys.iter().flat_map(|s| &s.replicas);
+    let regions = replicas.flat_map(|r| r.region.iter().chain(&r.unapplied_memberships));
     let ids = regions.flat_map(|r| r.peers.iter().map(|p| p.id.max(p.store_id)).chain([r.id]));
     ids.chain(surveys.iter().flat_map(|s| s.known_stores.iter().copied())).max().unwrap_or(0)
 }

@@ -49,7 +49,9 @@ impl Surveys {
         // Parse `log=TERM/APPLIED_INDEX/LAST_INDEX`.
         let log = key("log")?.split('/').map(str::parse).collect::<Result<Vec<u64>, _>>()?;
         let [term, applied, last] = log[..] else { return Err("term/applied/last".into()) };
+        let unapplied = args.take_key("unapplied").map(peers).transpose()?;
         let remains = ReplicaRemains {
+            unapplied_memberships: Vec::from_iter(unapplied.map(|peers| (&Region { peers, ..region.clone() }).into())),
             region: Some((&region).into()),
             applied_index: applied,
             last_index: last,

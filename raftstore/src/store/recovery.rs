@@ -13,10 +13,12 @@
 //! Never use this while a quorum is alive or may return: it commits entries that were uncommitted, and loses what only
 //! the lost stores held. An administrator makes that decision, through `node`'s recovery plan.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use proto::{Cf, KeyRange, LogIndex, Peer, PeerRole, Region, RegionId, StoreId, Term};
+use prost::Message;
+use proto::{Cf, KeyRange, LogIndex, Peer, PeerRole, Region, RegionId, StoreId, Term, wire};
+use raft::eraftpb::EntryType;
 use tracing::warn;
 
 use super::{
@@ -47,6 +49,9 @@ pub struct SurvivingReplica {
     pub term: Term,
     /// Whether a snapshot is half installed, so that neither the old state nor the new one is complete.
     pub taking_snapshot: bool,
+    /// The region as each membership change in the log after `applied` would leave it, with the epoch before the change.
+    /// A crash loses the last applied entries, so these may have been in force.
+    pub unapplied_memberships: Vec<Region>,
 }
 
 /// The lower bounds for a recovered region's epoch and term, and the range that it keeps.
@@ -76,10 +81,32 @@ fn one(snapshot: &dyn Snapshot, log: &dyn LogEngine, region: Region) -> Result<S
     let taking_snapshot = snapshot.get(Cf::Meta, &keys::snapshot_key(region.id))?.is_some();
     let applied = apply_state(snapshot, region.id)?.map_or(Position::default(), |a| a.applied);
     // A region that was split off just before the crash has no log yet.
-    let log = log.load(region.id)?;
-    let last = log.as_ref().map_or(INITIAL, |l| l.last);
-    let term = Term(log.map_or(INITIAL.term.0, |l| l.hard_state.term));
-    Ok(SurvivingReplica { region, applied, last, term, taking_snapshot })
+    let state = log.load(region.id)?;
+    let last = state.as_ref().map_or(INITIAL, |l| l.last);
+    let unapplied_memberships = match state.is_some() && !taking_snapshot {
+        true => memberships(log, &region, applied.index.0 + 1..last.index.0 + 1)?,
+        false => Vec::new(),
+    };
+    let term = Term(state.map_or(INITIAL.term.0, |l| l.hard_state.term));
+    Ok(SurvivingReplica { region, applied, last, term, taking_snapshot, unapplied_memberships })
+}
+
+/// Returns what the membership changes among these log entries make of `region`.
+fn memberships(log: &dyn LogEngine, region: &Region, mut indexes: Range<u64>) -> Result<Vec<Region>, BootError> {
+    let mut found = Vec::new();
+    while !indexes.is_empty() {
+        let mut entries = Vec::new();
+        log.entries(region.id, LogIndex(indexes.start), LogIndex(indexes.end), APPLY_BYTES, &mut entries)?;
+        indexes.start += entries.len() as u64;
+        for entry in entries.iter().filter(|entry| entry.get_entry_type() == EntryType::EntryConfChangeV2) {
+            let changed = wire::Membership::decode(entry.context.clone()).ok().and_then(|change| {
+                let peers = change.peers.into_iter().map(Peer::try_from).collect::<Result<_, _>>().ok()?;
+                Some(Region { peers, epoch: change.epoch?.into(), ..region.clone() })
+            });
+            found.extend(changed);
+        }
+    }
+    Ok(found)
 }
 
 fn damaged(region: RegionId, why: impl Into<String>) -> BootError {
@@ -212,9 +239,8 @@ fn raise_term(log: &dyn LogEngine, region: RegionId, floor: Term, last: LogIndex
 
 #[cfg(test)]
 mod tests {
-    use prost::Message;
-    use proto::{Batch, Epoch, PeerId, wire};
-    use raft::eraftpb::{Entry, EntryType, HardState};
+    use proto::{Batch, Epoch, PeerId};
+    use raft::eraftpb::{Entry, HardState};
 
     use super::*;
     use crate::{
@@ -333,6 +359,8 @@ mod tests {
     #[test]
     fn a_survivor_that_its_own_log_removes_stays_and_twice_is_once() {
         let bed = Fixture::with(vec![put(6, region().epoch, "c"), removal_of_the_survivor(7, region().epoch)]);
+        let found = remains(&*bed.engine, &*bed.log).unwrap();
+        assert_eq!(found[0].unapplied_memberships, [Region { peers: vec![peer(2), peer(3)], ..region() }]);
         let once = bed.alone(ID).unwrap();
         assert_eq!(once.peers, [peer(1)]);
         assert_eq!(bed.alone(ID).unwrap(), once);

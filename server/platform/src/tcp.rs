@@ -42,3 +42,16 @@ impl TcpInfo {
         })
     }
 }
+
+/// Limits the pause between two retransmissions or window probes to `limit`, from 1 to 120 s. Fails before Linux 6.15.
+#[allow(unsafe_code)]
+pub fn limit_backoff(socket: BorrowedFd<'_>, limit: Duration) -> io::Result<()> {
+    const TCP_RTO_MAX_MS: libc::c_int = 44;
+    let milliseconds = limit.as_millis().clamp(1_000, 120_000) as libc::c_int;
+    let (value, length) = ((&raw const milliseconds).cast(), size_of::<libc::c_int>() as libc::socklen_t);
+    // SAFETY: the descriptor is open, and the kernel reads `length` bytes from an integer of that size.
+    match unsafe { libc::setsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, TCP_RTO_MAX_MS, value, length) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}

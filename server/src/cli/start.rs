@@ -57,6 +57,11 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
 
 async fn one_node(settings: NodeSettings) -> anyhow::Result<()> {
     let mut ending = ShutdownSignals::listen()?;
+    // A SQL connection takes two descriptors. The store's files and the other nodes need some hundred.
+    let needed = 2 * settings.max_connections as u64 + 500;
+    if let Some(limit) = getrlimit(Resource::Nofile).current.filter(|limit| *limit < needed) {
+        tracing::warn!(limit, needed, "the limit of open files is too low for --max-connections");
+    }
     let server = Server::open(settings).await?;
     let serve = async {
         server.start().await?;

@@ -18,7 +18,7 @@ use std::{
 use kv::Clock;
 use platform::{
     clock::{SystemClock, Tasks},
-    tcp::TcpInfo,
+    tcp::{TcpInfo, limit_backoff},
 };
 use rustix::net::{Shutdown, shutdown, sockopt};
 use session::{CancelToken, ConnectionSettings, Session};
@@ -64,6 +64,9 @@ impl Keepalive {
 }
 
 fn set_options(socket: &OwnedFd, settings: ConnectionSettings) {
+    // The kernel probes a client that has stopped reading ever more rarely, up to two minutes apart. An older kernel
+    // refuses to change that.
+    let _ = limit_backoff(socket.as_fd(), settings.silence_limit() / (2 * u32::from(UNANSWERED_MIN)));
     let set = || -> io::Result<()> {
         sockopt::set_tcp_keepintvl(socket, settings.keepalive_interval.min(KEEPALIVE_TIME_MAX))?;
         sockopt::set_tcp_keepcnt(socket, settings.keepalive_count.min(KEEPALIVE_COUNT_MAX))?;

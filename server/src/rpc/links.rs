@@ -20,6 +20,8 @@ use super::{
 
 /// The timeout of a ping. The link counts as down before then.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
+/// Makes a ping and its answer larger than an Ethernet frame's 1,500 bytes.
+const PADDING: bytes::Bytes = bytes::Bytes::from_static(&[0; 1500]);
 
 /// Pings other nodes, and sets the routes to them.
 pub struct GrpcLinks {
@@ -40,7 +42,7 @@ impl LinkDriver for GrpcLinks {
     async fn ping(&self, address: &str, request: PingRequest) -> Result<PingResponse, CallError> {
         let channel = self.direct.to(&address.into()).map_err(|error| CallError::Unreachable(error.to_string()))?;
         let call = async {
-            match LinksClient::new(channel).ping(request).await {
+            match LinksClient::new(channel).ping(PingRequest { padding: PADDING, ..request }).await {
                 Ok(response) => Ok(response.into_inner()),
                 // The peer runs release 0.1.0. Its link works, but it is no relay.
                 Err(status) if status.code() == Code::Unimplemented => Ok(PingResponse::default()),
@@ -58,6 +60,6 @@ impl LinkDriver for GrpcLinks {
 #[async_trait]
 impl Links for Services {
     async fn ping(&self, request: Request<PingRequest>) -> Answer<PingResponse> {
-        Ok(Response::new(self.node.ping(request.get_ref())))
+        Ok(Response::new(PingResponse { padding: PADDING, ..self.node.ping(request.get_ref()) }))
     }
 }

@@ -145,6 +145,27 @@ async fn a_node_outside_the_list_joins_and_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_joins_while_pd_is_on_no_founder() {
+    let cluster = Cluster::launch(1);
+    founded(&cluster).await;
+    let (founder, [second, third]) = (&cluster.nodes()[0], std::array::from_fn(|_| StandaloneNode::new()));
+    let store_at = |node: &StandaloneNode| -> Result<u64> {
+        let is_up = |(address, state): &(String, String)| *address == node.listen.address() && state == "up";
+        stores(founder)?.into_iter().find(|(_, store)| is_up(store)).map(|(id, _)| id).context("it has not joined")
+    };
+    let _second = second.spawn(&[founder.address()]);
+    let store = wait::until("the second node joins", READY_LIMIT, || async { store_at(&second) }).await.to_string();
+    wait::until("the second node is PD", READY_LIMIT, || async {
+        // PD may add the replica by itself first.
+        drop(founder.ctl(&["region", "move", "1", "--from", "1", "--to", &store]));
+        founder.ctl(&["region", "transfer-leader", "1", &store])
+    })
+    .await;
+    let _third = third.spawn(&[founder.address()]);
+    wait::until("the third node joins", READY_LIMIT, || async { store_at(&third) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sigterm_hands_every_leadership_over_first() {
     let mut cluster = Cluster::launch(3);
     founded(&cluster).await;

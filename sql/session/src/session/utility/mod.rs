@@ -141,6 +141,9 @@ impl UtilityStatement for pg::RoleStatement {
                 && !placement::PARAMETERS.contains(&name.as_str())
             {
                 let assignment = SystemAssignment::new(name, value.as_deref())?;
+                if let (super::settings::TEXT_SEARCH, Some(value)) = (assignment.name, value) {
+                    session.configuration(value)?;
+                }
                 session.gateway.check_cluster_version(assignment.feature().as_slice()).await?;
                 let checked = Self::SystemSetting { name: assignment.name.to_owned(), value: assignment.value };
                 return session.schema_change(SchemaStatement::Role(&checked), single).await;
