@@ -152,7 +152,7 @@ fn long_histories_are_quick() {
 /// Checks 10,000 writes and reads of one register. Every 50th write has an unknown outcome, but its value is read.
 #[test]
 fn long_histories_of_one_register_are_quick() {
-    use linearizable::Action::{Read, Write};
+    use crate::linearizable::Action::{Read, Write};
     let ns = std::time::Duration::from_nanos;
     let mut history = Vec::new();
     for n in 1..10_000u64 {

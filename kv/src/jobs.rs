@@ -240,7 +240,7 @@ mod tests {
         drop(repeating.retry_after("no leader"));
         let jobs = scheduler.list();
         let last = Vec::from_iter(jobs[HISTORY - 3..].iter().map(|job| (job.state(), &*job.last_error)));
-        use JobState::*;
+        use proto::wire::JobState::*;
         assert_eq!(last, [(Succeeded, ""), (Failed, "no quorum"), (Failed, ""), (Retrying, "no leader")]);
     }
 }

@@ -55,11 +55,11 @@
 //! - **Overload**: writes are delayed while compaction or a follower is behind (`flow_control.rs`), and a node's
 //!   background jobs take turns in batches ([`jobs`]).
 //! - **Lost responses**: requests are idempotent, so the client sends them again. If the outcome of a commit can't be
-//!   learnt before the deadline, it is reported as unknown, never as a failure ([`client::committer`]).
+//!   learnt before the deadline, it is reported as unknown, never as a failure ([`client::commit::committer`]).
 //!
 //! These modules are pure (no clock, no lock, no `async`): [`blocks`], [`graphs`], [`row_cache`], [`codec`], [`mvcc`],
-//! [`txn`], [`gc`], [`latch`], [`row_locks`], [`deadlock`], [`client::region_map`], [`client::committer`],
-//! `client::read_set`, [`feed`]. [`Service`] and [`Client`] do the waiting and sending for them.
+//! [`txn`], [`gc`], [`latch`], [`row_locks`], [`deadlock`], [`client::region_map`], [`client::commit::committer`],
+//! `client::serializable::read_set`, [`feed`]. [`Service`] and [`Client`] do the waiting and sending for them.
 //!
 //! This crate knows nothing of SQL rows or tables, and opens no sockets.
 

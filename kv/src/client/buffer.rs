@@ -2,7 +2,7 @@
 //!
 //! Each write carries a *generation*, a counter like PostgreSQL's command id. It grows with each savepoint and each
 //! statement that reads. The buffer is emptied at commit. If it grows too large before that, its writes are sent to the
-//! stores early ([`super::spill`]).
+//! stores early ([`super::commit::spill`]).
 //!
 //! A statement sees the writes up to one generation. If such a write is overwritten, its value is retained for as long
 //! as the statement runs.
@@ -18,12 +18,11 @@ use proto::{
     wire::{EarlierWrite, Mutation, MutationKind, RowEnd},
 };
 
-use crate::{Error, mvcc::history};
-
 use super::{
-    history::HistoryLog,
+    commit::history::HistoryLog,
     undo_marks::{UndoMark, UndoMarks},
 };
+use crate::{Error, mvcc::history};
 
 /// Maximum bytes of buffered keys and values. Large transactions send their writes to the stores long before this.
 const MAX_BYTES: usize = 64 << 20;

@@ -10,11 +10,9 @@ use proto::{
 };
 
 use super::{
-    Client,
-    follower_read::ReadSource,
-    hibernated_regions,
-    read::{unexpected, wrong_answer},
-    resolver::LockWait,
+    Client, hibernated_regions,
+    locks::resolver::LockWait,
+    read::{follower_read::ReadSource, unexpected, wrong_answer},
 };
 use crate::{Error, Job, JobKind, error::KeyErrorClass};
 

@@ -22,8 +22,8 @@ use super::{
     Client,
     active_timestamps::TimestampGuard,
     backoff::{Backoff, patience},
+    locks::resolver::{SWEEP, TxnOutcome},
     read::{unexpected, wrong_answer},
-    resolver::{SWEEP, TxnOutcome},
     route::Deadline,
 };
 use crate::{

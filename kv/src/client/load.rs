@@ -9,16 +9,14 @@ use proto::{
     wire::{LoadRequest, NearestSearch, ScanRequest, ScanResponse, kv_request::Body, kv_response, region_error},
 };
 
-use crate::{Error, SortedRun, SortedRunBuilder, error::KeyErrorClass};
-
 use super::{
     Client, Route, ScanOptions, Txn,
     backoff::Backoff,
     commit::MAX_REQUEST_BYTES,
-    follower_read::ReadSource,
-    read::{unexpected, wrong_answer},
-    resolver::LockWait,
+    locks::resolver::LockWait,
+    read::{follower_read::ReadSource, unexpected, wrong_answer},
 };
+use crate::{Error, SortedRun, SortedRunBuilder, error::KeyErrorClass};
 
 /// Maximum number of concurrent load requests. With two, the leader builds one SST file while the replicas ingest
 /// another.

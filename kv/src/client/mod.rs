@@ -14,44 +14,26 @@
 mod active_timestamps;
 mod backoff;
 mod buffer;
-mod cached_read;
 mod cleanup;
-mod commit;
-pub mod committer;
-pub(crate) mod conflicts;
+pub mod commit;
 mod feed;
-mod follower_read;
 mod gateways;
-mod held_locks;
 mod hibernated_regions;
-mod history;
 mod load;
-mod lock_heartbeat;
-mod lock_packs;
+mod locks;
 mod read;
-mod read_set;
 pub mod region_map;
 mod reinsert;
-mod reorder;
-mod resolver;
 mod retry;
 mod round_trips;
 mod route;
-mod row_locks;
-mod scan;
+pub(crate) mod serializable;
 mod service_safe_points;
 mod size;
-mod snapshot;
-mod spans;
-mod speculation;
-mod spill;
 mod statement;
-mod substitute;
 mod tickets;
-mod tracked_reads;
 mod txn;
 mod undo_marks;
-mod validate;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -60,29 +42,28 @@ use parking_lot::{Mutex, RwLock};
 use proto::{KeyRange, StoreId, Timestamp, wire};
 use raftstore::Instant;
 
+use self::{
+    commit::speculation::HotRows, locks::lock_heartbeat::LockHeartbeat, read::follower_read::ReadSource,
+    serializable::conflicts::ConflictTracker,
+};
 use crate::{
     Clock, Error, JobScheduler, Pd, Rpc, Spawn,
     planted::{Planted, PlantedSlot},
 };
-
 use active_timestamps::ActiveTimestamps;
 use backoff::Jitter;
-use conflicts::ConflictTracker;
-use follower_read::ReadSource;
-use lock_heartbeat::LockHeartbeat;
 use region_map::RegionMap;
-use speculation::HotRows;
 
+pub use self::locks::row_locks::{LockRelease, LockedRow, OnLocked, RowLock, RowStatus};
+pub use self::read::scan::{Page, Scan, ScanOptions};
+pub use self::read::spans::{SpanOptions, SpanPage};
+pub use self::read::substitute::SubstituteSnapshot;
 pub(crate) use buffer::cover_up_to;
 pub use feed::ChangeScan;
 pub use region_map::Route;
 pub use reinsert::ReinsertedKey;
 pub use round_trips::RoundTrips;
-pub use row_locks::{LockRelease, LockedRow, OnLocked, RowLock, RowStatus};
-pub use scan::{Page, Scan, ScanOptions};
-pub use spans::{SpanOptions, SpanPage};
 pub use statement::OwnChange;
-pub use substitute::SubstituteSnapshot;
 pub use tickets::Tickets;
 pub use txn::{CommitBound, CommitOptions, CommitTsFloor, DetachedRows, LockPlace, PairedTxnId, Savepoint, Txn};
 
@@ -257,7 +238,7 @@ impl Client {
     pub async fn begin_serializable(&self) -> Result<Txn, Error> {
         loop {
             let txn = self.begin().await?;
-            if let Some(reads) = tracked_reads::TrackedReads::open(self.clone(), txn.start_ts()) {
+            if let Some(reads) = serializable::tracked_reads::TrackedReads::open(self.clone(), txn.start_ts()) {
                 txn.inner.state.lock().reads = Some(reads);
                 return Ok(txn);
             }

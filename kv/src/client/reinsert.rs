@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use proto::{KeyRange, Timestamp};
 
-use super::{row_locks::LockedRow, txn::Txn};
+use super::{locks::row_locks::LockedRow, txn::Txn};
 use crate::Error;
 
 /// Maximum bytes of the keys that one transaction re-inserts after a concurrent delete, including their old values. A

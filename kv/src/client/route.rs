@@ -9,9 +9,8 @@ use proto::{
 };
 use raftstore::Instant;
 
+use super::{Client, Route, backoff::Backoff, read::follower_read::ReadSource, region_map::RetryDecision};
 use crate::{Error, Reply, RpcError};
-
-use super::{Client, Route, backoff::Backoff, follower_read::ReadSource, region_map::RetryDecision};
 
 /// The time until which an operation is retried.
 #[derive(Clone, Copy, Debug)]

@@ -7,8 +7,7 @@ use proto::{
 
 use super::{
     Client,
-    follower_read::ReadSource,
-    read::{unexpected, wrong_answer},
+    read::{follower_read::ReadSource, unexpected, wrong_answer},
 };
 use crate::Error;
 

@@ -19,26 +19,31 @@ use proto::{
 };
 use raftstore::Instant;
 
-use crate::{Error, planted::Planted};
-
 use super::{
     Client, KnownReads, RoundTrips,
     active_timestamps::TimestampGuard,
     buffer::{self, Buffer, BufferLookup, NEWEST},
-    commit::{self, CommitJob, Reads},
-    follower_read::ReadSource,
-    held_locks::{Downgrade, HeldRows, LockToVerify},
-    read::PointReadOptions,
+    commit::{
+        self, CommitJob, Reads,
+        speculation::SpeculativeRead,
+        spill::{SpillReadView, SpillState},
+    },
+    locks::{
+        held_locks::{Downgrade, HeldRows, LockToVerify},
+        row_locks::LockRelease,
+    },
+    read::{
+        PointReadOptions,
+        follower_read::ReadSource,
+        scan::{Scan, ScanOptions},
+        snapshot::Snapshot,
+        substitute::SubstituteSnapshot,
+    },
     reinsert::Reinsertions,
-    row_locks::LockRelease,
-    scan::{Scan, ScanOptions},
-    snapshot::Snapshot,
-    speculation::SpeculativeRead,
-    spill::{SpillReadView, SpillState},
-    substitute::SubstituteSnapshot,
-    tracked_reads::TrackedReads,
+    serializable::tracked_reads::TrackedReads,
     undo_marks::UndoMark,
 };
+use crate::{Error, planted::Planted};
 
 /// A transaction uses two-phase commit if it has more than this many KEY SHARE locks on rows that it has not written.
 /// Trying 1PC or async commit first could mean verifying all these locks twice.

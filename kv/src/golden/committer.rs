@@ -12,7 +12,7 @@ use proto::{
 use super::{Outcome, key, next, rest};
 use crate::{
     Error,
-    client::committer::{Committer, Effect, Event, MutationRange, Protocol, RetryState},
+    client::commit::committer::{Committer, Effect, Event, MutationRange, Protocol, RetryState},
 };
 
 /// The script's state: the committer of one transaction.

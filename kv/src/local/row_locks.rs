@@ -333,7 +333,7 @@ async fn who_stops_waiting_leaves_nothing_behind() {
 /// Prewrites "a" without taking its row lock, then requests that row lock for another transaction. Returns the
 /// response. If `committed`, the prewrite is committed while the request waits.
 async fn met_on_a_written_row(committed: bool) -> wire::LockRowsResponse {
-    use wire::{CommitRequest, Mutation, PrewriteRequest, kv_request::Body, kv_response};
+    use proto::wire::{CommitRequest, Mutation, PrewriteRequest, kv_request::Body, kv_response};
     let local = local();
     write(&local.client, &[("a", "old")]).await;
     let call = async |body| {

@@ -87,7 +87,7 @@ async fn a_statement_tells_its_changes_from_those_of_its_triggers() {
     statement.reading_newest().as_statement().delete(key(4)).unwrap();
     statement.reading_newest().delete(key(6)).unwrap();
     for _ in 0..2 {
-        use OwnChange::{LaterStatement, None, ThisStatement};
+        use crate::OwnChange::{LaterStatement, None, ThisStatement};
         for (number, change) in [(0, None), (2, ThisStatement), (4, LaterStatement), (6, ThisStatement), (8, None)] {
             assert_eq!(lock(&statement, number).await.own_change, change);
         }

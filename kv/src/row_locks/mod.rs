@@ -185,7 +185,7 @@ pub struct RowLocks {
 /// Returns whether a lock in mode `held` conflicts with another transaction's request for mode `wanted` (PostgreSQL
 /// manual, table 13.3).
 pub fn conflicts(held: RowLockMode, wanted: RowLockMode) -> bool {
-    use RowLockMode::{KeyShare, KeyWrite, NoKeyWrite, Probe, Share, Update};
+    use proto::wire::RowLockMode::{KeyShare, KeyWrite, NoKeyWrite, Probe, Share, Update};
     let (weak, strong) = (held.min(wanted), held.max(wanted));
     match weak {
         Probe => matches!(held, NoKeyWrite | KeyWrite),

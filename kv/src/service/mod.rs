@@ -21,20 +21,15 @@
 //! A caller may stop waiting at any time: its deadline passes, or its connection breaks and the future is dropped.
 //! Latches and in-memory locks are still held until the outcome of the proposal is known (`proposal.rs`).
 
-mod blocks;
-mod cache_fill;
-mod cached_read;
 mod caches;
 mod callers;
 mod feed;
 mod follower_read;
-mod graph_tasks;
 mod hibernated_regions;
 mod latch_table;
 mod load;
 mod lock_table;
 mod locking;
-mod nearest;
 mod pd_time;
 mod proposal;
 mod pushed_commits;
@@ -70,7 +65,7 @@ use raftstore::{Instant, RegionSnapshot, Target};
 use crate::{
     Clock, GatewayService, Pd, RegionStore, Reply, Spawn, StoreScan, VectorSearch,
     blocks::{BlockCache, BlockLimits},
-    client::{Client, conflicts::ConflictTracker},
+    client::{Client, serializable::conflicts::ConflictTracker},
     concurrency::ConcurrencyManager,
     feed::{FeedLimits, index::FeedIndex},
     graphs::GraphCache,
@@ -78,18 +73,18 @@ use crate::{
     row_cache::{RowCache, RowCacheLimits},
     row_locks::{LockScope, WaitEdge},
 };
-
-pub use cached_read::CachedReadCounts;
 use caches::Caches;
 use callers::{Caller, Callers};
-pub use follower_read::FollowerReads;
 use latch_table::LatchTable;
 use lock_table::RowLockTable;
-pub use locking::LockWaitCounts;
 use pd_time::PdTime;
-pub use quiesce::QuiesceGuard;
 use safe_point::SafePoint;
 use throttle::WriteThrottle;
+
+pub use self::caches::cached_read::CachedReadCounts;
+pub use follower_read::FollowerReads;
+pub use locking::LockWaitCounts;
+pub use quiesce::QuiesceGuard;
 
 /// How long a client should wait before it retries a request that the store was too busy for.
 const BUSY_BACKOFF_MS: u64 = 20;
@@ -406,7 +401,7 @@ impl Call<'_> {
 
 /// Returns whether a request was refused because the engine has failed a read. Such a request has written nothing.
 fn is_unreadable(body: &kv_response::Body) -> bool {
-    use kv_response::Body;
+    use proto::wire::kv_response::Body;
     let error = match body {
         Body::Get(response) => response.error.as_ref(),
         Body::Scan(response) => response.error.as_ref(),

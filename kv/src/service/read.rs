@@ -10,6 +10,11 @@ use proto::{
 };
 use raftstore::RegionSnapshot;
 
+use super::{
+    Call,
+    caches::{CachedValues, cache_fill::MISSES_OF_A_REQUEST},
+    check_keys,
+};
 use crate::{
     Reply, ScanChunk,
     concurrency::InFlight,
@@ -19,8 +24,6 @@ use crate::{
     },
     planted::Planted,
 };
-
-use super::{Call, cache_fill::MISSES_OF_A_REQUEST, caches::CachedValues, check_keys};
 
 /// The default size of one scan response, in bytes.
 const DEFAULT_PAGE_BYTES: u64 = 1 << 20;

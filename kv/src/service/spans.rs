@@ -16,7 +16,7 @@ use raftstore::RegionSnapshot;
 
 use super::{
     Call,
-    cache_fill::MISSES_OF_A_REQUEST,
+    caches::cache_fill::MISSES_OF_A_REQUEST,
     read::{page_reply, reply, scan_refused, seen, spec},
 };
 use crate::{

@@ -24,16 +24,16 @@
 //! cannot, and writes plain locks instead. The transaction then continues with two-phase commit, and its reads are
 //! validated again at the primary's commit timestamp.
 
-mod check_secondaries;
-mod check_txn;
-mod commit;
-mod heartbeat;
+pub(crate) mod check_secondaries;
+pub(crate) mod check_txn;
+pub(crate) mod commit;
+pub(crate) mod heartbeat;
 pub mod load;
-mod prewrite;
-mod resolve;
-mod rollback;
-mod spill;
-mod validate;
+pub(crate) mod prewrite;
+pub(crate) mod resolve;
+pub(crate) mod rollback;
+pub(crate) mod spill;
+pub(crate) mod validate;
 
 pub use check_secondaries::check_secondaries;
 pub use check_txn::check_txn;

@@ -21,7 +21,7 @@ pub mod format;
 mod log_writer;
 mod net_changes;
 mod nodes;
-mod restore;
+pub(crate) mod restore;
 mod restore_point;
 mod retention;
 mod scheduler;

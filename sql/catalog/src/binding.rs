@@ -59,7 +59,7 @@ impl ObjectDescriptor {
     /// Returns true if this object's SQL can be bound, that is, rewritten so that its names do not depend on the search
     /// path. False for an extension's objects, whose names are always resolved in the extension's schema.
     pub fn is_bindable(&self) -> bool {
-        use ObjectKind::{Condition, Function, Operator, Query, Rule, Trigger, Type, View};
+        use pg::ObjectKind::{Condition, Function, Operator, Query, Rule, Trigger, Type, View};
         if self.kind.has_generated_definition() {
             return self.extension.is_none();
         }

@@ -11,7 +11,7 @@ use pg::ObjectKind;
 use crate::{
     CatalogSnapshot, Object, Roles, Sequence, Table,
     error::{SqlError, SqlResult, SqlState},
-    protection::{ProtectionChange, ProtectionKey},
+    role::protection::{ProtectionChange, ProtectionKey},
     snapshot::Record,
 };
 
@@ -153,7 +153,7 @@ impl CatalogChanges {
             // A merge that has failed is not tried again: the transaction may go on to write rows, and would not add
             // them to the other side's indexes.
             let base = self.base_tables.remove(&ours.id);
-            if let Some(merged) = base.and_then(|base| crate::table_merge::merge(&base, ours, theirs)) {
+            if let Some(merged) = base.and_then(|base| crate::descriptor::table_merge::merge(&base, ours, theirs)) {
                 self.expected.insert(ours.id, theirs.version);
                 self.base_tables.insert(ours.id, Arc::clone(theirs));
                 *ours = Arc::new(merged);
@@ -161,7 +161,7 @@ impl CatalogChanges {
         }
         if let (Some(base), Some(ours)) = (&self.base_roles, &self.roles)
             && base.version < newest.roles().version
-            && let Some(merged) = crate::role_merge::merge(base, ours, newest.roles())
+            && let Some(merged) = crate::role::merge::merge(base, ours, newest.roles())
         {
             (self.base_roles, self.roles) = (Some(Arc::clone(newest.roles())), Some(Arc::new(merged)));
         }

@@ -137,7 +137,7 @@ mod tests {
     use pg::collation::Collator;
 
     use super::*;
-    use crate::record::{decode, encode};
+    use crate::descriptor::record::{decode, encode};
 
     #[test]
     fn an_index_of_another_collator_version_is_refused_until_it_is_rebuilt() {

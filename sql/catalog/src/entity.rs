@@ -19,7 +19,7 @@ use crate::{
     error::{SqlError, SqlResult, SqlState},
     name::{PUBLIC_SCHEMA, quoted},
     oids,
-    protection::Policy,
+    role::protection::Policy,
 };
 
 /// The catalog object, or the part of one, that an address refers to.

@@ -20,9 +20,9 @@ use proto::{
 use crate::{
     CatalogSnapshot,
     access::{Class, default_acl},
-    acl::{Acl, Privileges},
     envelope::{record_of, versioned},
     error::{SqlError, SqlResult, SqlState},
+    role::acl::{Acl, Privileges},
     store,
 };
 

@@ -7,8 +7,8 @@ use crate::{
     CatalogSnapshot, Object, Table, TableDescriptor,
     descriptor::annotation::{AnnotationKind, WHOLE},
     error::{SqlError, SqlResult, SqlState},
+    object::properties::{Publication, PublishedTable},
     oids,
-    properties::{Publication, PublishedTable},
 };
 
 /// How a publication includes the changes of a table.

@@ -5,8 +5,8 @@ use pg::ObjectKind;
 use crate::{
     CatalogSnapshot, Object, ObjectDescriptor,
     access::Securable,
+    object::properties::{Properties, Subscription},
     oids,
-    properties::{Properties, Subscription},
     role::POSTGRES_OID,
 };
 

@@ -46,7 +46,7 @@ pub mod eval;
 pub mod extensions;
 mod functions;
 pub mod oids;
-mod parse;
+pub mod parse;
 mod partition;
 mod query;
 pub mod relations;
@@ -56,18 +56,21 @@ pub mod tree;
 mod values;
 pub mod window;
 
-pub use analyze::current_of;
-pub use analyze::operator_classes::OperatorClassStatement;
-pub use analyze::{
-    binding, dependencies,
-    dependencies::{Address, Dependency, DependencyKind},
-    fold, objects,
-    objects::{DefinitionOutcome, Object, ObjectKind},
-    qualifiers, securables, system_rows,
+pub use self::analyze::objects::generated_definitions::{
+    STATISTICS_COLUMNS, STATISTICS_DEFINITION, STATISTICS_EXPRESSIONS, StatisticsDefinition,
 };
+pub use self::analyze::objects::operator_classes::OperatorClassStatement;
+pub use self::analyze::objects::{
+    dependencies::{self, Address, Dependency, DependencyKind},
+    qualifiers, securables,
+};
+pub use self::compat::version::pg15;
+pub use analyze::casts::REPLACES_CONVERSION;
+pub use analyze::current_of;
 pub use analyze::{
-    casts::REPLACES_CONVERSION,
-    generated_definitions::{STATISTICS_COLUMNS, STATISTICS_DEFINITION, STATISTICS_EXPRESSIONS, StatisticsDefinition},
+    binding, fold,
+    objects::{self, DefinitionOutcome, Object, ObjectKind},
+    system_rows,
 };
 pub use catalog::{
     aliases, analyzer_catalog,
@@ -78,7 +81,6 @@ pub use catalog::{
     session_snapshot::{SessionSnapshot, User},
     types,
 };
-pub use compat::pg15;
 pub use ddl::{
     access, comment, databases,
     databases::DatabaseStatement,

@@ -16,16 +16,23 @@ use rupg_types::{ByteaOutput, DateFormat, IntervalStyle, TimeZone, Value};
 
 use crate::{
     AnalyzerCatalog, Host, NoHost, SessionSnapshot,
-    catalog::{authority::Authority, session_snapshot::VERSION, thread_types, thread_types::RetainTypesGuard, types},
-    compat::{lsn_output, pg15},
+    catalog::{
+        authority::Authority,
+        session_snapshot::VERSION,
+        thread_types::{self, RetainTypesGuard},
+        types,
+    },
+    compat::version::{lsn_output, pg15},
     extensions::object_names,
     functions::{
         call_scope::{CallScope, TransitionRows},
-        overrides,
-        overrides::CallEnvironment,
+        overrides::{self, CallEnvironment},
     },
     oids::PG_CATALOG,
-    parse::{parsed::not_yet, settings, settings::Assignment},
+    parse::{
+        parsed::not_yet,
+        settings::{self, Assignment},
+    },
     query::statement::Rows,
 };
 

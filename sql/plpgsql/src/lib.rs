@@ -13,7 +13,7 @@
 //! which the host caches its plan.
 
 mod interpret;
-mod parse;
+pub mod parse;
 mod program;
 mod report;
 

@@ -10,8 +10,8 @@
 
 use bytes::Bytes;
 use catalog::{
-    decoding_notes::{self, Note},
     error::{SqlError, SqlResult},
+    store::decoding_notes::{self, Note},
 };
 use kv::mvcc::history;
 

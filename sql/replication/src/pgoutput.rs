@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, btree_map::Entry};
 
 use bytes::{Bytes, BytesMut};
-use catalog::{CatalogSnapshot, decoding_notes, error::SqlResult, types::values::EPOCH_US, user_types::PastTypes};
+use catalog::{
+    CatalogSnapshot, error::SqlResult, store::decoding_notes, types::values::EPOCH_US, user_types::PastTypes,
+};
 use pg_walstream::LogicalReplicationMessage as Message;
 use proto::keyspace::split_prefix;
 use table::codec::Xmin;

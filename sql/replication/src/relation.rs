@@ -6,8 +6,8 @@ use catalog::{
     CatalogSnapshot, Object, Table, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
     name::PG_CATALOG,
+    object::properties::{Publication, PublishedTable},
     oids,
-    properties::{Publication, PublishedTable},
     publication::PublicationMembership,
     types::{ColumnType, Datum, PgType},
 };

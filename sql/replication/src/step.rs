@@ -10,10 +10,10 @@ use std::{
 };
 
 use catalog::{
-    CatalogSnapshot, Table, decoding_notes,
+    CatalogSnapshot, Table,
     descriptor::PRIMARY_INDEX,
     error::SqlResult,
-    store::{self, past},
+    store::{self, decoding_notes, past},
 };
 use kv::{ChangeScan, Client, FeedOptions};
 use proto::{

@@ -20,7 +20,7 @@ use tonic_reflection::pb::v1::{
     server_reflection_request::MessageRequest, server_reflection_response::MessageResponse,
 };
 
-use super::placement::store_of;
+use crate::cluster::placement::store_of;
 
 /// The time limit for an election on a busy machine.
 const CHANGE_LIMIT: Duration = Duration::from_secs(60);

@@ -181,7 +181,7 @@ impl Tls {
 
 impl LoadedConfig {
     fn check_node(&self, address: &str) -> io::Result<()> {
-        use rustls::client::{WebPkiServerVerifier, danger::ServerCertVerifier};
+        use tokio_rustls::rustls::client::{WebPkiServerVerifier, danger::ServerCertVerifier};
         let LoadedConfig { chain, roots, .. } = self;
         certificate::check_is_node(chain)?;
         let verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), Arc::new(ring::default_provider()));

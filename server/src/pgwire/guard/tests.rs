@@ -94,7 +94,7 @@ fn a_startup_message_is_read() {
 
 #[test]
 fn the_other_openings_are_read() {
-    use SslNegotiationMetaMessage::{PostgresGss, PostgresSsl};
+    use pgwire::messages::SslNegotiationMetaMessage::{PostgresGss, PostgresSsl};
     let code = |code: i32| open(&code.to_be_bytes());
     let (ssl, gss) = (code(SslRequest::BODY_MAGIC_NUMBER), code(GssEncRequest::BODY_MAGIC_NUMBER));
     assert!(matches!(ssl, Ok(PgWireFrontendMessage::SslNegotiation(PostgresSsl(_)))));

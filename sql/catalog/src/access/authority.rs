@@ -10,10 +10,12 @@ use pg::{
 use super::{Securable, denied};
 use crate::{
     CatalogSnapshot,
-    acl::{self, PUBLIC, Privileges},
     error::outside,
-    protection,
-    role::READ_ALL_STATS,
+    role::{
+        READ_ALL_STATS,
+        acl::{self, PUBLIC, Privileges},
+        protection,
+    },
 };
 
 impl CatalogSnapshot {

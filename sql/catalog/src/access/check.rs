@@ -2,13 +2,15 @@
 
 use super::{Class, Securable, all_privileges, default_acl};
 use crate::{
-    CatalogSnapshot, SequenceDescriptor, TableDescriptor, acl,
-    acl::{HeldPrivileges, PUBLIC, Privileges},
+    CatalogSnapshot, SequenceDescriptor, TableDescriptor,
     descriptor::TEMPORARY,
     error::{SqlError, SqlResult, SqlState},
     oids,
-    protection::{Policy, SHARED},
-    role::{DATABASE_OWNER, POSTGRES_OID, READ_ALL_DATA, WRITE_ALL_DATA},
+    role::{
+        DATABASE_OWNER, POSTGRES_OID, READ_ALL_DATA, WRITE_ALL_DATA,
+        acl::{self, HeldPrivileges, PUBLIC, Privileges},
+        protection::{Policy, SHARED},
+    },
 };
 
 /// Builds an `insufficient_privilege` error (42501).

@@ -4,8 +4,8 @@ use pg::RoleName;
 
 use crate::{
     CatalogSnapshot, Roles,
-    acl::PUBLIC,
     error::{SqlError, SqlResult, SqlState},
+    role::acl::PUBLIC,
     snapshot::SessionRoles,
 };
 

@@ -9,15 +9,16 @@ use pg::{
 
 use super::Class;
 use crate::{
-    CatalogSnapshot, Database, ObjectDescriptor, SequenceDescriptor, TableDescriptor, acl,
-    acl::{Acl, PUBLIC, Privileges},
-    analyzer_catalog,
+    CatalogSnapshot, Database, ObjectDescriptor, SequenceDescriptor, TableDescriptor, analyzer_catalog,
     descriptor::TEMPORARY,
     error::{SqlError, SqlResult, SqlState},
     name::PG_CATALOG,
     oids,
-    protection::{Protection, ProtectionKey, SHARED},
-    role::{DATABASE_OWNER, POSTGRES_OID, READ_ALL_STATS},
+    role::{
+        DATABASE_OWNER, POSTGRES_OID, READ_ALL_STATS,
+        acl::{self, Acl, PUBLIC, Privileges},
+        protection::{Protection, ProtectionKey, SHARED},
+    },
 };
 
 /// System relations that PUBLIC may not read.

@@ -23,7 +23,7 @@ use pg::{
     oids::object_of,
 };
 
-pub use crate::usage::tables_using;
+pub use crate::snapshot::usage::tables_using;
 use crate::{Address, CatalogSnapshot, Entity, Sequence, oids};
 
 /// Returns what the tables, sequences and objects with these ids depend on. Includes the dependencies of their parts,

@@ -10,8 +10,8 @@ use pg::{
 
 use super::{Rows, is_droppable, schema_address};
 use crate::{
-    Address, CatalogSnapshot, Table, TableDescriptor, analyzer_catalog, descriptor::ExpressionIndex, directory::words,
-    oids,
+    Address, CatalogSnapshot, Table, TableDescriptor, analyzer_catalog, descriptor::ExpressionIndex, oids,
+    snapshot::directory::words,
 };
 
 pub(super) fn add(rows: &mut Rows, catalog: &CatalogSnapshot, table: &Table) {

@@ -2,9 +2,13 @@
 
 pub mod annotation;
 pub mod callable;
+pub mod expression;
 pub mod foreign_key;
 pub mod index_links;
+pub mod record;
 pub mod relationships;
+pub(crate) mod table_history;
+pub(crate) mod table_merge;
 
 use std::sync::Arc;
 

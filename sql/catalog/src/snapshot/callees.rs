@@ -4,7 +4,8 @@ use std::{collections::BTreeSet, iter};
 
 use pg::{ObjectKind, aliases, oids};
 
-use crate::{CatalogSnapshot, ReferencedRoutines, Sequence, TableDescriptor, directory::words, object::Object};
+use super::directory::words;
+use crate::{CatalogSnapshot, ReferencedRoutines, Sequence, TableDescriptor, object::Object};
 
 impl ReferencedRoutines {
     /// Collects the functions, operators and relations that the stored SQL expressions `texts` reference.

@@ -2,28 +2,35 @@
 //! I/O.
 
 pub(crate) mod callees;
+pub mod directory;
+pub mod links;
+pub mod partition_constraint;
+pub mod placement;
+pub(crate) mod usage;
 
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 use pg::{ObjectKind, Operation, authority::RoleNames};
 use proto::Timestamp;
 
+use self::directory::{Directory, DirectoryKey};
 use crate::{
     descriptor::{
         Table, TableDescriptor,
         callable::ReferencedRoutines,
         foreign_key::{Action, ForeignKeyDescriptor},
+        table_history::TableHistory,
     },
-    directory::{Directory, DirectoryKey},
     error::{SqlError, SqlResult, SqlState},
     name::{PUBLIC_SCHEMA, RelationName},
     object::Object,
-    protection::{Policy, Protection, ProtectionKey, Protections},
-    role::{POSTGRES_OID, Roles},
+    role::{
+        POSTGRES_OID, Roles,
+        protection::{Policy, Protection, ProtectionKey, Protections},
+    },
     sequence::Sequence,
     shared_map::SharedMap,
     snapshot::callees::{is_called, may_call},
-    table_history::TableHistory,
     table_locks::{Mode, Modes},
     types::text::MAX_NAME_BYTES,
 };
@@ -201,7 +208,7 @@ impl CatalogSnapshot {
     }
 
     /// Returns the ids of all tables, sequences and objects whose name may occur in an SQL text with these
-    /// [words](super::directory::words).
+    /// [words](directory::words).
     pub fn candidates_in(&self, words: &BTreeSet<String>) -> BTreeSet<u32> {
         words.iter().map(String::as_str).chain([""]).flat_map(|word| self.candidates(word)).collect()
     }
@@ -470,7 +477,7 @@ impl CatalogSnapshot {
             let called = table.family.callable.objects();
             let mut bodies = called.iter().flat_map(|known| &known.statements).map(String::as_str);
             called.iter().any(|known| known.id == changed.id || known.objects.contains(&changed.id))
-                || bodies.any(|text| may_call(text, &crate::directory::words(text), changed))
+                || bodies.any(|text| may_call(text, &directory::words(text), changed))
         };
         let speaking: Vec<Table> = self.tables.values().filter(speaking).cloned().collect();
         speaking.into_iter().for_each(|table| self.put(table));

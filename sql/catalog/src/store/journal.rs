@@ -16,8 +16,9 @@ use proto::keyspace::{SQL_KEYSPACE, index_range, split_prefix};
 
 use crate::{
     CatalogSnapshot,
+    descriptor::record,
     error::SqlResult,
-    object, record, role,
+    object, role,
     snapshot::Record,
     store::{self, DESCRIPTORS, JOURNAL, OBJECTS, PROTECTIONS, ROLES, SEQUENCES, corrupt, id_key, number},
 };

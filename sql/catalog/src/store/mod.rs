@@ -27,7 +27,9 @@
 //! that it changes, but several may create indexes on one table. Such changes are merged; other conflicts fail with 40001.
 //! Ids are allocated in a separate transaction, and are not reused if the DDL rolls back.
 
+pub mod decoding_notes;
 pub mod garbage;
+pub mod ids;
 pub mod journal;
 pub mod past;
 
@@ -38,12 +40,12 @@ use proto::{
     keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, index_prefix},
 };
 
-pub use crate::changes::duplicate_relation;
 use crate::{
     CatalogSnapshot, Sequence,
     changes::CatalogChanges,
+    descriptor::record,
     error::{SqlError, SqlResult, SqlState},
-    object, record, role,
+    object, role,
     sequence::{Block, Value},
     store::journal::{RecordWrite, Update, Version},
     table_locks::{
@@ -51,6 +53,8 @@ use crate::{
         record::{Holder, holders_key},
     },
 };
+
+pub use crate::changes::duplicate_relation;
 
 /// The id of the internal table that stores table descriptors.
 pub const DESCRIPTORS: u32 = 1;
@@ -108,7 +112,7 @@ pub fn id_key(table: u32, id: u32) -> Bytes {
 }
 
 /// The key of an object's owner, privileges and policies.
-pub fn protection_key((database, oid): crate::protection::ProtectionKey) -> Bytes {
+pub fn protection_key((database, oid): crate::role::protection::ProtectionKey) -> Bytes {
     [&id_key(PROTECTIONS, database)[..], &oid.to_be_bytes()].concat().into()
 }
 

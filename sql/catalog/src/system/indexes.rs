@@ -6,8 +6,9 @@ use pg::{ShownExpression, ShownIndex};
 use crate::{
     CatalogSnapshot, TableDescriptor, analyzer_catalog,
     dependency::partition_members,
-    descriptor::{ExpressionIndex, IndexDescriptor, IndexExpression, annotation::AnnotationKind},
-    expression::KeyClauses,
+    descriptor::{
+        ExpressionIndex, IndexDescriptor, IndexExpression, annotation::AnnotationKind, expression::KeyClauses,
+    },
     name::{RelationName, quoted},
     oids,
     types::ColumnType,

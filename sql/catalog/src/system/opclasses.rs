@@ -1,7 +1,7 @@
 //! What the system tables and functions show of the operator classes of indexes.
 
 use super::indexes::Index;
-use crate::{CatalogSnapshot, expression::KeyClauses, types::PgType};
+use crate::{CatalogSnapshot, descriptor::expression::KeyClauses, types::PgType};
 
 /// Returns the oid of an index key's operator class. Release 0.1.0 accepted keys without a fitting class; for those it
 /// returns the default btree class, or else 0.

@@ -3,7 +3,7 @@
 use pg::Value;
 
 use super::{privileges, table::SystemTable};
-use crate::{CatalogSnapshot, access::Class, error::SqlResult, name::PG_CATALOG, oids, protection::DefaultAcl};
+use crate::{CatalogSnapshot, access::Class, error::SqlResult, name::PG_CATALOG, oids, role::protection::DefaultAcl};
 
 /// `pg_class.oid` of `pg_default_acl`.
 pub(super) const CLASS: u32 = 826;

@@ -8,8 +8,8 @@ use super::{
     table::{SystemTable, oid, text, truth},
 };
 use crate::{
-    CatalogSnapshot, TableDescriptor, access::Class, analyzer_catalog, error::SqlResult, name::PG_CATALOG, oids,
-    properties::PublishedTable,
+    CatalogSnapshot, TableDescriptor, access::Class, analyzer_catalog, error::SqlResult, name::PG_CATALOG,
+    object::properties::PublishedTable, oids,
 };
 
 /// The rows of `pg_publication`.

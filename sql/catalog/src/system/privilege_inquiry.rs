@@ -6,11 +6,10 @@ use pg::{RoleName, authority::Authority};
 use crate::{
     CatalogSnapshot,
     access::{Class, Securable, all_privileges, roles},
-    acl,
-    acl::{HeldPrivileges, Privileges},
     analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
     oids,
+    role::acl::{self, HeldPrivileges, Privileges},
     types::Datum,
 };
 

@@ -6,9 +6,8 @@ use super::table::SystemTable;
 use crate::{
     CatalogSnapshot,
     access::{Class, Securable},
-    acl::Acl,
     oids,
-    protection::SHARED,
+    role::{acl::Acl, protection::SHARED},
 };
 
 /// The privileges on the schema `public` in a new database.

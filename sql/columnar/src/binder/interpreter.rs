@@ -170,7 +170,7 @@ fn may_call_users(expr: &Expr) -> bool {
 /// Returns whether `expr` may call a function that has no `Func` node, such as the operator in `x = ANY (…)`. The
 /// volatility of such a function is not checked, so assume that it depends on session settings.
 fn has_hidden_call(expr: &Expr) -> bool {
-    use ExprKind::{Bool, Case, CaseTest, Coalesce, Const, Func, NullTest, Relabel, Var};
+    use pg::tree::ExprKind::{Bool, Case, CaseTest, Coalesce, Const, Func, NullTest, Relabel, Var};
     !matches!(
         expr.kind,
         Const(_) | Var(_) | Func(_) | Relabel(..) | Bool(..) | NullTest(..) | Case(_) | CaseTest | Coalesce(_)

@@ -49,7 +49,7 @@ pub fn call(op: Operator, left: Expr, right: Expr, left_type: &DataType, right_t
 
 /// Returns the types that two numeric operands are cast to before the operation.
 fn operand_types(left: &DataType, right: &DataType) -> (DataType, DataType) {
-    use DataType as D;
+    use arrow::datatypes::DataType as D;
     let decimal = |from: &DataType| match from {
         D::Int16 => D::Decimal128(5, 0),
         D::Int32 => D::Decimal128(10, 0),
@@ -346,7 +346,7 @@ mod tests {
 
     #[test]
     fn operand_types_are_postgresqls() {
-        use DataType as D;
+        use arrow::datatypes::DataType as D;
         assert_eq!(operand_types(&D::Int16, &D::Int32), (D::Int32, D::Int32));
         assert_eq!(operand_types(&D::Int64, &D::Float32), (D::Float64, D::Float64));
         assert_eq!(operand_types(&D::Float32, &D::Float32), (D::Float32, D::Float32));

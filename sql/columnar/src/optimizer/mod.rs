@@ -58,7 +58,7 @@ impl OptimizedPlan {
 
     /// Returns whether the plan only filters and projects the rows of one table, or of its partitions.
     pub fn is_plain_scan(&self) -> bool {
-        use LogicalPlan::{Filter, Projection, TableScan, Union};
+        use datafusion::logical_expr::LogicalPlan::{Filter, Projection, TableScan, Union};
         let mixes_rows = |node: &LogicalPlan| Ok(!matches!(node, Filter(_) | Projection(_) | TableScan(_) | Union(_)));
         !self.plan.exists(mixes_rows).unwrap_or(true)
     }
@@ -68,7 +68,7 @@ impl OptimizedPlan {
     pub fn is_infallible(&self) -> bool {
         let is_subquery = |expr: &Expr| Ok(matches!(expr, Expr::ScalarSubquery(_)));
         let is_fallible = |node: &LogicalPlan| {
-            use LogicalPlan::{Filter, Limit, Projection, TableScan, Union};
+            use datafusion::logical_expr::LogicalPlan::{Filter, Limit, Projection, TableScan, Union};
             Ok(!matches!(node, Filter(_) | Limit(_) | Projection(_) | TableScan(_) | Union(_))
                 || node.schema().fields().iter().any(|field| field.data_type().is_decimal())
                 || node.expressions().iter().any(|expr| may_fail(expr) || expr.exists(is_subquery).unwrap_or(true)))

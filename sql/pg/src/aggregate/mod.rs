@@ -9,7 +9,7 @@ mod ordered_set;
 mod state;
 mod sum;
 mod transition;
-mod value_list;
+pub mod value_list;
 
 use rupg_analyze::{Aggref, Expr, ExprKind};
 use rupg_common::{Error, Result};

@@ -13,11 +13,15 @@ use crate::{
     analyze::{
         binding::{BoundRules, ProductQuery},
         compat::column_privileges,
-        privileges,
-        privileges::Authorship,
+        privileges::{self, Authorship},
         row_security,
     },
-    compat::{any_array, column_definitions, function_alias, group_keys, merge_target, pg15, row_domains, wait_policy},
+    compat::{
+        any_array, column_definitions, function_alias, group_keys,
+        rows::row_domains,
+        version::{merge_target, pg15},
+        wait_policy,
+    },
     extensions::base_type,
     functions::{collations, overrides},
     oids::VIEWS,
@@ -242,7 +246,7 @@ impl Statement {
                 Some(place) if json_subscripts::spell_out(node.to_mut(), place) => {}
                 _ if analysed.as_ref().is_err_and(|error| spell_out_row(node.to_mut(), error)) => {}
                 _ if analysed.as_ref().is_err_and(|error| any_array::cast_arguments(node.to_mut(), error)) => {}
-                _ if analysed.is_err() && crate::compat::anonymous_rows::select_fields(node.to_mut()) => {}
+                _ if analysed.is_err() && crate::compat::rows::anonymous_rows::select_fields(node.to_mut()) => {}
                 _ if analysed.as_ref().is_err_and(|error| error.state() == SqlState::INVALID_COLUMN_REFERENCE)
                     && std::mem::take(&mut may_imply)
                     && super::arbiter_condition::add_implied(
@@ -303,7 +307,7 @@ impl Statement {
             let mut query = query.map_err(pg15::worded)?;
             let authorship = rules.assign_privileges(&node, product, &mut query)?;
             returning.iter().filter(|_| product.sets_tag).try_for_each(|clause| clause.complete(&mut query))?;
-            crate::compat::rule_rows::compute_where_read(&mut query);
+            crate::compat::rules::rule_rows::compute_where_read(&mut query);
             let analysed = Self::analysed(parsed, &names, facts, declared, &authorship, |_| {
                 wait_policy::restore(query, &product.stmt, names.catalog())
             })?;
@@ -353,7 +357,7 @@ impl Statement {
     ) -> Result<Self> {
         nested_aggregate(&query).map_or(Ok(()), Err)?;
         if !matches!(authorship, Authorship::Rules { .. } | Authorship::RulesAndWith { .. }) {
-            crate::compat::view_defaults::check(&query, runtime)?;
+            crate::compat::views::view_defaults::check(&query, runtime)?;
         }
         crate::compat::outer_references::check_lateral_target(&query)?;
         super::ctid_scans::check_page_ranges(&query)?;
@@ -401,7 +405,8 @@ impl Statement {
 
     /// Returns whether a statement that rules have produced is an action that returns rows: a SELECT or VALUES.
     pub fn is_select_action(&self) -> bool {
-        let is_notify = self.query.targets.first().is_some_and(|own| own.name == crate::compat::rule_notify::MARKER);
+        let is_notify =
+            self.query.targets.first().is_some_and(|own| own.name == crate::compat::rules::rule_notify::MARKER);
         self.query.write.is_none() && !is_notify
     }
 

@@ -7,7 +7,7 @@ use rupg_sql::nodes::Node;
 
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
-    compat::pg15,
+    compat::version::pg15,
     ddl::RowFilter,
     oids::{definer_of_type, object_of, oid_of},
     parse::{

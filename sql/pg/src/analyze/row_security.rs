@@ -137,7 +137,7 @@ impl Rewrite<'_> {
             let source =
                 if at > 0 && matches!(source, Source::Target(_) | Source::RuleRows) { Source::Read } else { source };
             let locked = query.row_marks.iter().any(|mark| mark.relation == at);
-            let fires_rule = crate::compat::rule_rows::is_rule_rows(&query.relations[at]);
+            let fires_rule = crate::compat::rules::rule_rows::is_rule_rows(&query.relations[at]);
             let Relation { oid, subquery, cte, .. } = &mut query.relations[at];
             let conditions = match (subquery, source) {
                 (Some(view), _) if *oid != 0 => {
@@ -231,7 +231,7 @@ impl Rewrite<'_> {
     /// Builds the policy checks for the rows that a write affects (manual, CREATE POLICY, "Policies Applied by Command
     /// Type").
     fn checks(&mut self, write: &Write, through: Option<u32>) -> Result<Vec<Cte>> {
-        use RowCheck::{BeforeDelete, BeforeUpdate, Inserted, Updated};
+        use crate::query::statement::RowCheck::{BeforeDelete, BeforeUpdate, Inserted, Updated};
         let (writers, reads) = self.writers(write, through);
         let merges = write.kind == WriteKind::Merge;
         let checks: &[RowCheck] = match write.kind {

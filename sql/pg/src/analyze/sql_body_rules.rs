@@ -12,7 +12,7 @@ use rupg_types::oid::VOID;
 use crate::{
     SessionSnapshot, Statement,
     analyze::{binding::source::parse_tree, sql_body::script},
-    compat::view_writes::without_rules,
+    compat::views::view_writes::without_rules,
     functions::collations,
     oids::VIEWS,
     parse::{

@@ -3,16 +3,15 @@
 use std::sync::Arc;
 
 use rupg_common::Result;
-
 use rupg_types::{ArrayDim, Value};
 
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     catalog::types,
-    compat::pg15::{is_listed_function, later_function, later_type},
-    extensions::{
-        base_type,
-        base_type::members::{self, TypeCast, TypeOperator},
+    compat::version::pg15::{is_listed_function, later_function, later_type},
+    extensions::base_type::{
+        self,
+        members::{self, TypeCast, TypeOperator},
     },
     parse::parsed::parse,
     query::statement::Rows,

@@ -106,7 +106,7 @@ impl AnalyzerCatalog {
                     .any(|((table, _), own)| *table == oid_of(id) && own.collator.is_some())
                 || by.is_some_and(collate::names_locale);
             let marked = is_collated.then(|| collate::with_marked_partition_key(&definition)).flatten();
-            self.make(&crate::compat::stored_in_lists::spell_out(&marked.unwrap_or(definition)))?;
+            self.make(&crate::compat::rows::stored_in_lists::spell_out(&marked.unwrap_or(definition)))?;
         } else {
             catalog.create_table(new)?;
         }

@@ -18,11 +18,10 @@ use rupg_types::Value;
 
 use crate::{
     AnalyzerCatalog,
-    catalog::{thread_types, thread_types::TypeList},
-    compat::pg15,
+    catalog::thread_types::{self, TypeList},
+    compat::version::pg15,
     extensions::base_type,
-    oids,
-    oids::object_of,
+    oids::{self, object_of},
 };
 
 pub use rupg_catalog::EnumLabel;

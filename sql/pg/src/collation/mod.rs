@@ -16,7 +16,7 @@ mod collator;
 mod database;
 mod letters;
 mod locale;
-mod predefined;
+pub mod predefined;
 mod values;
 
 use std::cmp::Ordering;

@@ -10,7 +10,7 @@
 use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::{InsertStmt, List, Node};
 
-use super::{row_expansion, source::scope::strings};
+use super::{rows::row_expansion, source::scope::strings};
 use crate::parse::{
     in_lists::children,
     tokens::{Edits, Tokens},

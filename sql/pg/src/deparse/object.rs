@@ -6,11 +6,10 @@ use rupg_common::{Error, Result};
 
 use crate::{
     Address, AnalyzerCatalog, DefinitionFunction, Object, ObjectKind, SessionSnapshot,
-    analyze::dependencies::{PG_CLASS, PG_CONSTRAINT, PG_OPERATOR, PG_PROC, PG_TRIGGER, PG_TYPE},
+    analyze::objects::dependencies::{PG_CLASS, PG_CONSTRAINT, PG_OPERATOR, PG_PROC, PG_TRIGGER, PG_TYPE},
     catalog::{aliases, types},
     deparse::domains::DomainChange,
-    oids,
-    oids::object_of,
+    oids::{self, object_of},
     parse::parsed::{not_yet, qualified, quoted},
     runtime::Runtime,
 };
@@ -127,7 +126,7 @@ impl AnalyzerCatalog {
                 let own = catalog.trigger(address.oid)?;
                 format!("TRIGGER {} ON {}", quoted(&own.name), name(Address::relation(own.relation))?)
             }
-            crate::analyze::dependencies::PG_REWRITE => {
+            crate::analyze::objects::dependencies::PG_REWRITE => {
                 let own = catalog.rule(address.oid)?;
                 format!("RULE {} ON {}", quoted(&own.name), name(Address::relation(own.relation))?)
             }

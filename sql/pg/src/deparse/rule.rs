@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     AnalyzerCatalog, DefinitionFunction, Runtime,
-    compat::{rule_notify, rule_returning},
+    compat::rules::{rule_notify, rule_returning},
     parse::{collate::Parentheses, tokens::Tokens},
 };
 

@@ -7,7 +7,7 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use super::{RowEnvironment, Scalar, compiler::Compiler, constructor::as_element, node::Node};
-use crate::{compat::pg15, functions::overrides};
+use crate::{compat::version::pg15, functions::overrides};
 
 /// Compiles a cast between binary-compatible types. Only `integer` and the oid types need their [`Value`] converted.
 pub(super) fn relabel(node: Node, from: u32, to: u32) -> Node {

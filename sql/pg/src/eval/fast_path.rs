@@ -99,7 +99,7 @@ fn of_unary(function: &ProcRow) -> Option<FastPath> {
 
 /// Returns true if [`compare`] implements the default order of this type.
 pub(crate) fn is_comparable(type_oid: u32) -> bool {
-    use oid::{BOOL, BYTEA, CHAR, DATE, OID, TIME, TIMESTAMP, TIMESTAMPTZ, UUID};
+    use rupg_types::oid::{BOOL, BYTEA, CHAR, DATE, OID, TIME, TIMESTAMP, TIMESTAMPTZ, UUID};
     matches!(type_oid, INT2 | INT4 | INT8 | FLOAT4 | FLOAT8 | NUMERIC | TEXT | NAME | BOOL | CHAR | OID | BYTEA | UUID)
         || matches!(type_oid, DATE | TIME | TIMESTAMP | TIMESTAMPTZ)
 }

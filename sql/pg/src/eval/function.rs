@@ -12,10 +12,16 @@ use rupg_func::{Call, Kernel, Session, SetKernel};
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Record, Value};
 
-use super::{RowEnvironment, Scalar, container, fast_path, fast_path::FastPath};
+use super::{
+    RowEnvironment, Scalar, container,
+    fast_path::{self, FastPath},
+};
 use crate::{
     Runtime,
-    compat::{any_array, lsn_output, pg15},
+    compat::{
+        any_array,
+        version::{lsn_output, pg15},
+    },
     functions::{collations, overrides},
     parse::parsed::not_yet,
     runtime::ValueStream,

@@ -19,13 +19,13 @@ use rupg_types::{
 use crate::{
     AnalyzerCatalog, Host, SqlState,
     catalog::bivariate,
-    compat::{column_definitions, nested_domains, pg15, text_search},
+    compat::{column_definitions, nested_domains, text_search, version::pg15},
     extensions,
     functions::{
-        check_table, collations,
-        collations::CharacterRules,
-        information_schema, json_rows,
-        json_rows::{FORMS, Signature},
+        check_table,
+        collations::{self, CharacterRules},
+        information_schema,
+        json_rows::{self, FORMS, Signature},
         partition_classes, partition_tree, record_functions, sizes,
     },
     oids::OWN_FUNCTIONS,

@@ -19,13 +19,10 @@ use rupg_catalog::Function;
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::Value;
 
-pub use cache::clear_function_cache;
-pub use stack::{CALL_STACK_BYTES, is_in_user_function, user_function_calls};
-
 use self::{frame::Frame, stack::StackGuard};
 use crate::{
     AnalyzerCatalog, CallScope, Host, Rows, SessionSnapshot,
-    compat::{call_types, column_definitions, pg15},
+    compat::{call_types, column_definitions, version::pg15},
     ddl::DdlEvent,
     extensions,
     functions::trigger_functions::TriggerCall,
@@ -33,6 +30,9 @@ use crate::{
     parse::parsed::{not_yet, parse},
     runtime::{Functions, Runtime, ValueStream},
 };
+
+pub use cache::clear_function_cache;
+pub use stack::{CALL_STACK_BYTES, is_in_user_function, user_function_calls};
 
 impl<'a> Runtime<'a> {
     /// Creates the runtime for a statement or a stored expression that was analysed with `names`.

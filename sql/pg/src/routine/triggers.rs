@@ -15,9 +15,8 @@ use rupg_types::{Record, Value};
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     catalog::thread_types,
-    compat::pg15,
-    eval,
-    eval::{ColumnId, RowEnvironment, Scalar},
+    compat::version::pg15,
+    eval::{self, ColumnId, RowEnvironment, Scalar},
     extensions::base_type,
     functions::{
         call_scope::{TransitionRows, TransitionTable},

@@ -16,7 +16,8 @@ use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Value, oid};
 
 use crate::{
-    AnalyzerCatalog, SessionSnapshot, compat::pg15, functions::overrides, parse::parsed::parse, runtime::Runtime,
+    AnalyzerCatalog, SessionSnapshot, compat::version::pg15, functions::overrides, parse::parsed::parse,
+    runtime::Runtime,
 };
 
 pub use rupg_analyze::Context as CastContext;

@@ -104,7 +104,7 @@ pub(crate) fn is_undeclared_default(name: &str) -> bool {
 impl IndexClass {
     fn built_in(row: &OpclassRow) -> Option<Self> {
         let (method, _) = METHODS.iter().find(|(_, oid)| *oid == row.method)?;
-        (!crate::compat::pg15::later_type(row.intype)).then(|| IndexClass {
+        (!crate::compat::version::pg15::later_type(row.intype)).then(|| IndexClass {
             name: row.name.to_owned(),
             method: (*method).to_owned(),
             extension: None,

@@ -6,11 +6,8 @@ use rupg_types::{Range, Record, Recv, Value, array_recv, multirange_recv, oid, r
 
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
-    catalog::{
-        types,
-        types::{below_domains, use_learned_for},
-    },
-    compat::{any_array, nested_domains, pg15},
+    catalog::types::{self, below_domains, use_learned_for},
+    compat::{any_array, nested_domains, version::pg15},
     extensions::base_type::{catalog, forms},
     runtime::Runtime,
 };

@@ -106,7 +106,7 @@ fn take_argument(expr: &mut Expr, arguments: &mut Vec<Expr>) -> bool {
 /// Returns whether `expr` can be evaluated once in advance: it reads no row, and calls no user-defined function that
 /// might notice how often it is called.
 fn is_invariant(expr: &Expr) -> bool {
-    use ExprKind::{Agg, CaseTest, CurrentOf, Grouping, SubColumn, SubLink, Var, Window};
+    use pg::tree::ExprKind::{Agg, CaseTest, CurrentOf, Grouping, SubColumn, SubLink, Var, Window};
     let varies = match &expr.kind {
         ExprKind::Func(call) => call.retset || (oids::object_of(call.oid).is_some() && tree::behaviour(expr).1),
         kind => matches!(

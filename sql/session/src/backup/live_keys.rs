@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::{
     TableDescriptor, database,
-    descriptor::TEMPORARY,
+    descriptor::{TEMPORARY, record},
     error::SqlResult,
-    large_object, object, record,
+    large_object, object,
     store::{COLUMN_STATISTICS, DESCRIPTORS, OBJECTS, SAMPLES, SEQUENCES, STATISTICS, SUMMARIES},
 };
 use kv::{SortedRun, SortedRunBuilder};

@@ -15,8 +15,8 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use catalog::{
     changes::CatalogChanges,
+    descriptor::record::{record_of, versioned},
     error::{SqlError, SqlResult, SqlState},
-    record::{record_of, versioned},
     store::{self, BACKUP_SCHEDULE},
 };
 use kv::{CommitOptions, CommitTsFloor, Txn};

@@ -1,8 +1,9 @@
 //! The rows of the system table `flaredb.jobs`.
 
 use catalog::{
-    CatalogSnapshot, Table, acl,
+    CatalogSnapshot, Table,
     error::SqlResult,
+    role::acl,
     system::table::{SystemTable, text},
     types::Datum,
 };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use catalog::{
     CatalogSnapshot, Table,
     error::SqlError,
-    placement::DEFAULT_REPLICAS,
+    snapshot::placement::DEFAULT_REPLICAS,
     system::{
         PG_CATALOG,
         table::{SystemTable, text, truth},

@@ -18,7 +18,7 @@ use catalog::{
     descriptor::MAX_COLUMNS,
     error::{SqlError, SqlResult, SqlState},
     name::{RelationName, quoted},
-    protection::Protection,
+    role::protection::Protection,
     store,
     types::{ColumnType, Datum, PgType},
 };
@@ -26,8 +26,10 @@ use pg::{
     ObjectKind,
     ddl::{AlterAction, ColumnAction, ColumnDefinition, SequenceOptions, TypeName},
 };
-use table::codec::table::{alone, value_of};
-use table::expression::Expression;
+use table::{
+    codec::table::{alone, value_of},
+    expression::Expression,
+};
 
 use super::{
     PendingDdl, action, collation,
@@ -64,7 +66,7 @@ impl AlterScope<'_> {
         table: &Table,
         operation: &AlterAction,
     ) -> SqlResult<Vec<SqlError>> {
-        use AlterAction as A;
+        use pg::ddl::AlterAction as A;
         let (&AlterScope { gateway, transaction, facts, only, .. }, catalog) = (self, Arc::clone(&pending.catalog));
         let (place, mut notices) = (DdlScope { gateway, transaction, facts }, Vec::new());
         match operation {

@@ -7,9 +7,9 @@
 use catalog::{
     CatalogSnapshot, Entity, Table,
     access::{Class, Securable, denied},
-    acl,
     error::SqlResult,
     name::RelationName,
+    role::acl,
 };
 use pg::{
     DatabaseStatement, DefinitionOutcome, ObjectKind,

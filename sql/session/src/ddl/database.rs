@@ -9,7 +9,7 @@ use catalog::{
     CatalogSnapshot, Database, ObjectDescriptor, Roles,
     access::{Securable, roles},
     error::{Severity, SqlError, SqlResult, SqlState},
-    protection::Protection,
+    role::protection::Protection,
 };
 use pg::{DatabaseStatement, ObjectKind, RoleName, collation::DatabaseLocale};
 

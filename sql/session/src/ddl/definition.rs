@@ -6,10 +6,10 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, ForeignKeyDescriptor, Identity, TableDescriptor,
     access::{Class, Securable},
-    acl,
     annotation::AnnotationKind,
     error::{SqlError, SqlResult, SqlState},
     name::{RelationName, quoted},
+    role::acl,
     system::{functions, oids, user_objects},
     types::{ColumnType, PgType},
 };

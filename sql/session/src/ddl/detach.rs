@@ -85,7 +85,7 @@ fn check_state(catalog: &CatalogSnapshot, table: &Table, partition: &Table, mode
 /// Fails with 55000 for ALTER TABLE on a partition whose DETACH CONCURRENTLY is unfinished. Only renames, SET SCHEMA
 /// and FINALIZE are allowed then.
 pub fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) -> SqlResult<()> {
-    use AlterAction::{Detach, Rename, RenameColumn, RenameConstraint, SetSchema};
+    use pg::ddl::AlterAction::{Detach, Rename, RenameColumn, RenameConstraint, SetSchema};
     match action {
         Rename(_)
         | RenameColumn { .. }

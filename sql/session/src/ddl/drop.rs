@@ -13,7 +13,7 @@ use catalog::{
     dependency::DropClosure,
     descriptor::PUBLIC_SCHEMA,
     error::{Severity, SqlError, SqlResult, SqlState},
-    protection::Protection,
+    role::protection::Protection,
     system::{object_address, oids},
 };
 use pg::{
@@ -99,7 +99,7 @@ impl Request {
 
 /// Returns true for the error that an object or its schema does not exist.
 fn is_missing(error: &SqlError) -> bool {
-    use SqlState as S;
+    use catalog::error::SqlState as S;
     [S::UNDEFINED_OBJECT, S::UNDEFINED_TABLE, S::UNDEFINED_COLUMN, S::INVALID_SCHEMA_NAME].contains(&error.sqlstate)
 }
 
@@ -252,7 +252,7 @@ fn is_part(address: Address) -> bool {
 }
 
 fn is_needed_by_tables(object: &Object) -> bool {
-    use ObjectKind::{Collation, Extension, Function, Operator, Type};
+    use pg::ObjectKind::{Collation, Extension, Function, Operator, Type};
     object.kind.is_class_or_family() || matches!(object.kind, Type | Function | Operator | Extension | Collation)
 }
 

@@ -7,7 +7,7 @@ use catalog::{
     access::{Class, Securable, denied},
     analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
-    properties::{EventTrigger, Properties},
+    object::properties::{EventTrigger, Properties},
     system::object_address,
 };
 use pg::{

@@ -8,10 +8,10 @@ use std::{collections::BTreeSet, sync::Arc};
 use catalog::{
     CatalogSnapshot, Object, ObjectDescriptor,
     access::{Securable, all_privileges},
-    acl, analyzer_catalog,
+    analyzer_catalog,
     descriptor::PUBLIC_SCHEMA,
     error::{Severity, SqlError, SqlResult, SqlState},
-    protection::Protection,
+    role::{acl, protection::Protection},
 };
 use pg::{
     ObjectKind,

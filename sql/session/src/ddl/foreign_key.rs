@@ -183,7 +183,7 @@ fn unique_index(parent: &TableDescriptor, columns: &[usize]) -> SqlResult<u32> {
     parent.unique_index(columns).ok_or_else(|| {
         match parent.public_indexes().any(|index| index.unique && index.is_over(columns)) {
             true => never_sure(parent, "unique constraint"),
-            false => catalog::links::no_unique_index(parent),
+            false => catalog::snapshot::links::no_unique_index(parent),
         }
     })
 }
@@ -228,7 +228,7 @@ pub(super) fn is_mixed(catalog: &CatalogSnapshot, child: &TableDescriptor, key: 
 /// Returns whether each value of either type equals at most one of the other, whatever the session's settings are.
 /// Foreign keys need that, because they convert a value and then search for it.
 fn converts_exactly(from: PgType, to: PgType) -> bool {
-    use PgType::{Date, Float4, Float8, Int2, Int4, Name, Other, Text, Timestamp, Varchar};
+    use catalog::types::PgType::{Date, Float4, Float8, Int2, Int4, Name, Other, Text, Timestamp, Varchar};
     use pg::oid::{BIT, CIDR, INET, VARBIT};
     matches!(
         (from, to),

@@ -5,11 +5,13 @@ use std::{collections::BTreeMap, sync::Arc};
 use catalog::{
     CatalogSnapshot,
     access::{Class, Securable, all_privileges, default_acl, denied, roles},
-    acl::{self, Acl, AclItem, Grantors, HeldPrivileges, Privileges},
     analyzer_catalog,
     error::{Severity, SqlError, SqlResult, SqlState},
     large_object::Metadata,
-    protection::{DefaultAcl, Protection},
+    role::{
+        acl::{self, Acl, AclItem, Grantors, HeldPrivileges, Privileges},
+        protection::{DefaultAcl, Protection},
+    },
 };
 use pg::{
     RoleName,

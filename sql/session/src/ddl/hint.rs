@@ -19,7 +19,7 @@ fn invalid(message: String) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
-/// Sets and resets storage parameters of the table or of an index, among them those of [placement](catalog::placement).
+/// Sets and resets storage parameters of the table or of an index, among them those of [placement](catalog::snapshot::placement).
 /// Fails with 22023 for an unknown parameter or an invalid value.
 pub fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]) -> SqlResult<()> {
     let (mut hints, mut of_toast) = (Vec::new(), Vec::new());

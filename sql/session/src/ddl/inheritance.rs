@@ -164,11 +164,11 @@ pub fn followed(
     (before, now): (&TableDescriptor, &TableDescriptor),
     heir: &TableDescriptor,
 ) -> SqlResult<Option<AlterAction>> {
-    use AlterAction::{
+    use pg::ddl::AlterAction::{
         AddColumn, AddConstraint, AlterColumn, DropColumn, DropConstraint, RenameColumn, RenameConstraint,
         ValidateConstraint,
     };
-    use ColumnAction::{DropDefault, DropNotNull, SetDefault, SetNotNull, SetType};
+    use pg::ddl::ColumnAction::{DropDefault, DropNotNull, SetDefault, SetNotNull, SetType};
     let is_partitioned = now.family.partitioned_by.is_some();
     Ok(match operation {
         AddColumn { column, .. } => inherited_column(catalog, &column.name, now, heir)?.map(|column| AddColumn {

@@ -3,8 +3,8 @@
 //! An unknown name locks nothing. The statement itself reports or skips it.
 
 use catalog::{
-    CatalogSnapshot, Entity, Sequence, Table, TableDescriptor, access::Securable, acl, dependency::DropClosure,
-    descriptor::TEMPORARY, name::RelationName, table_locks::Mode,
+    CatalogSnapshot, Entity, Sequence, Table, TableDescriptor, access::Securable, dependency::DropClosure,
+    descriptor::TEMPORARY, name::RelationName, role::acl, table_locks::Mode,
 };
 use pg::{
     ObjectKind,

@@ -92,7 +92,7 @@ use catalog::{
     CatalogSnapshot, Object, Roles, Sequence, Table,
     access::Securable,
     changes::CatalogChanges,
-    protection::{Protection, ProtectionChange, ProtectionKey},
+    role::protection::{Protection, ProtectionChange, ProtectionKey},
     user_types,
 };
 use proto::Timestamp;

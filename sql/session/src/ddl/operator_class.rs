@@ -6,8 +6,9 @@ use std::{collections::BTreeSet, sync::Arc};
 use catalog::{
     Address, CatalogSnapshot, ObjectDescriptor,
     access::denied,
-    acl, analyzer_catalog,
+    analyzer_catalog,
     error::{SqlError, SqlResult},
+    role::acl,
     system::oids,
 };
 use pg::{AnalyzerCatalog, ObjectKind, OperatorClassStatement, oids::object_of, partition_bounds::PartitionBounds};

@@ -8,12 +8,10 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot,
     access::{Class, Securable, denied},
-    acl,
     descriptor::{PUBLIC_SCHEMA, TEMPORARY},
     error::{Severity, SqlError, SqlResult, SqlState},
     name::quoted,
-    protection::Protection,
-    role::{LAST_SYSTEM_OID, POSTGRES_OID},
+    role::{LAST_SYSTEM_OID, POSTGRES_OID, acl, protection::Protection},
 };
 use pg::oids::{id_of, object_of};
 

@@ -597,7 +597,7 @@ fn check_child(pending: &PendingDdl, table: &TableDescriptor, parent: &TableDesc
         return Err(SqlError::new(SqlState::DUPLICATE_TABLE, "circular inheritance not allowed").with_detail(detail));
     }
     let has_transition_rows = |object: &&catalog::Object| {
-        let words = catalog::directory::words(&object.statements.concat());
+        let words = catalog::snapshot::directory::words(&object.statements.concat());
         object.kind == pg::ObjectKind::Trigger
             && object.goes_with(table.id)
             && words.contains("referencing")

@@ -1,4 +1,4 @@
-//! Creates and removes the [constraints](catalog::partition_constraint) that foreign keys have for referenced
+//! Creates and removes the [constraints](catalog::snapshot::partition_constraint) that foreign keys have for referenced
 //! partitions.
 
 use std::{

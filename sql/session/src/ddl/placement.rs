@@ -3,7 +3,7 @@
 use catalog::{
     CatalogSnapshot, Table,
     error::{SqlError, SqlResult, SqlState},
-    placement::{DEFAULT_REPLICAS, system_policy},
+    snapshot::placement::{DEFAULT_REPLICAS, system_policy},
 };
 use prost::Message;
 use proto::{

@@ -8,10 +8,12 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot, ObjectDescriptor, Table,
     access::{Class, Securable, denied, roles},
-    acl::PUBLIC,
     error::{Severity, SqlError, SqlResult, SqlState},
     name::quoted,
-    protection::{Policy, Protection},
+    role::{
+        acl::PUBLIC,
+        protection::{Policy, Protection},
+    },
     system::INFORMATION_SCHEMA,
 };
 use pg::{

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot, Object, ObjectDescriptor, Table,
     access::{Class, SYSTEM_COLUMNS, Securable, denied},
-    acl, analyzer_catalog,
+    analyzer_catalog,
     descriptor::TEMPORARY,
     error::{SqlError, SqlResult, SqlState},
-    properties::{Properties, Publication, PublishedTable},
+    object::properties::{Properties, Publication, PublishedTable},
+    role::acl,
     system::PG_CATALOG,
     table_locks::Mode,
 };
@@ -28,7 +29,7 @@ fn invalid(message: String, detail: impl Into<String>) -> SqlError {
 
 /// Returns the table locks of a statement. They keep the listed tables from changing until the transaction ends.
 pub fn locks(statement: &PublicationStatement, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
-    use PublicationAction::{Add, Create, Set};
+    use pg::ddl::PublicationAction::{Add, Create, Set};
     let (Create(Some(members), _) | Add(members) | Set(members)) = &statement.action else { return Vec::new() };
     let tables = tables(catalog, &members.tables, |name| publishable(catalog, name)).unwrap_or_default();
     tables.into_iter().map(|(table, _)| (table.id, Mode::ShareUpdateExclusive)).collect()

@@ -10,8 +10,8 @@ use catalog::{
         roles::{missing, resolve, resolve_grantee},
     },
     error::{Severity, SqlError, SqlResult, SqlState},
-    placement,
     role::{LAST_SYSTEM_OID, NamespaceGrant, POSTGRES_OID, SettingDefault},
+    snapshot::placement,
     types::{Datum, FormatSettings, PgType, Text, text},
 };
 use pg::{MembershipChange, Password, RoleName, RoleOptions, RoleStatement, settings::Assignment};

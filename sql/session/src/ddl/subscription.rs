@@ -4,7 +4,7 @@ use catalog::{
     CatalogSnapshot, ObjectDescriptor,
     access::{Class, Securable, denied},
     error::{SqlError, SqlResult, SqlState},
-    properties::{Properties, Subscription},
+    object::properties::{Properties, Subscription},
 };
 use pg::{
     ObjectKind,

@@ -49,7 +49,7 @@ impl Gateway {
         self.statistics.evict_dropped(&self.known_catalog());
         table::descriptor_cache::evict_unused();
         catalog::system::cache::evict_unused();
-        catalog::analyzer_cache::evict_unused();
+        catalog::analyzer_catalog::analyzer_cache::evict_unused();
         catalog::user_types::evict_dropped();
     }
 }

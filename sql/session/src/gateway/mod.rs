@@ -18,11 +18,10 @@ use catalog::{
     CatalogSnapshot, Database, LeasedCatalog,
     changes::CatalogChanges,
     error::{SqlError, SqlResult, SqlState},
-    ids::IdAllocator,
     journal::Version,
     planted::PlantedSlot,
     role::MONITOR,
-    store,
+    store::{self, ids::IdAllocator},
     table_locks::{Modes, SessionId, record::Holder},
 };
 use futures::{FutureExt, future::BoxFuture};
@@ -32,11 +31,11 @@ use proto::{
         CallBackRequest, GatewayRequest, GatewayResponse, JobStatus, SignalRequest, TableUse, gateway_request::Body,
     },
 };
-use table::write::RowIds;
 use table::{
     counters::{Counter, Counters},
     spill::SpillSpace,
     statistics::Statistics,
+    write::RowIds,
 };
 
 use self::{garbage::GarbageQueue, seen_catalogs::SeenCatalogs};

@@ -8,8 +8,8 @@ use std::sync::{
 use catalog::{
     CatalogSnapshot,
     access::SequenceUse,
-    acl,
     error::{SqlError, SqlResult, SqlState},
+    role::acl,
     table_locks::Mode,
     types::{PgType, values},
 };

@@ -339,7 +339,7 @@ impl<'a> Compiler<'a> {
     }
 
     fn binary(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr) -> CompileResult {
-        use BinaryOperator as B;
+        use sqlparser::ast::BinaryOperator as B;
         let (left, right) = (self.operand(left)?, self.operand(right)?);
         // If one operand is NULL, PostgreSQL's constant folding may skip the other operand and so never raise its
         // errors. Leave such an expression to the executor.

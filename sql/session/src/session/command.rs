@@ -68,7 +68,7 @@ pub(super) enum SchemaStatement<'a> {
 impl SchemaStatement<'_> {
     /// Fails with 42501 unless the user may change what the statement names.
     fn authorize(self, catalog: &CatalogSnapshot) -> SqlResult<()> {
-        use materialized::Change;
+        use crate::ddl::materialized::Change;
         match self {
             _ if catalog.is_superuser() => Ok(()),
             Self::Ddl(statement, _) => authorize::statement(catalog, statement),
@@ -784,7 +784,7 @@ impl Session {
         // Include the temporary schema for CREATE FUNCTION, because the function's body may refer to temporary tables.
         let has_body = matches!(tag, "CREATE FUNCTION" | "CREATE PROCEDURE") && !schemas.is_empty();
         if makes
-            && ((has_body && all.contains(&schema)) || catalog::directory::words(sql).contains("pg_temp"))
+            && ((has_body && all.contains(&schema)) || catalog::snapshot::directory::words(sql).contains("pg_temp"))
             && !schemas.contains(&schema)
         {
             schemas.push(schema.clone());

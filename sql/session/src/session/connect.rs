@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use catalog::{
     access::{Securable, denied},
-    acl,
     error::{SqlError, SqlResult, SqlState},
-    role::POSTGRES,
+    role::{POSTGRES, acl},
 };
 use futures::{FutureExt, future::BoxFuture};
 

@@ -15,9 +15,9 @@ use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, FenceOutcome, Sequence, Table,
     access::SequenceUse,
-    acl,
     error::{SqlError, SqlResult, SqlState},
     name::quoted,
+    role::acl,
     table_locks::Mode,
     types::{Datum, Format, FormatSettings},
 };

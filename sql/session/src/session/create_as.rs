@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use catalog::{
     access::{Class, Securable},
-    acl,
     error::{SqlError, SqlResult},
-    protection::Protection,
+    role::{acl, protection::Protection},
     types::{Datum, PgType},
 };
 use futures::future::BoxFuture;

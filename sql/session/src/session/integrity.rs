@@ -6,8 +6,8 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot, Table,
     access::denied,
-    acl,
     error::{SqlError, SqlResult, SqlState},
+    role::acl,
     system::{oids, privileges},
     table_locks::Mode,
     types::{Datum, FormatSettings},

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use catalog::{
     access::{Class, denied, roles},
-    acl::{self, Grantors, Privileges},
     error::{SqlError, SqlResult, SqlState},
     large_object::{self, LargeObjects, MAX_BYTES, Metadata, missing},
+    role::acl::{self, Grantors, Privileges},
     types::Datum,
 };
 use pg::access::{AccessChange, ObjectName};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, Table,
-    decoding_notes::{Message, Note, Truncation},
     error::{SqlError, SqlResult, SqlState},
+    store::decoding_notes::{Message, Note, Truncation},
     types::Datum,
 };
 use kv::{CommitOptions, ScanOptions, Txn};

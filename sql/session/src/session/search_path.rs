@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot, acl,
+    CatalogSnapshot,
     descriptor::TEMPORARY,
+    role::acl,
     snapshot::{SearchPathAndRole, SessionRoles},
     system::{INFORMATION_SCHEMA, PG_CATALOG},
     types::{FormatSettings, values},

@@ -4,9 +4,8 @@
 use catalog::{
     CatalogSnapshot, Table,
     access::Securable,
-    acl,
     error::{SqlError, SqlResult, SqlState},
-    role::READ_ALL_STATS,
+    role::{READ_ALL_STATS, acl},
     system::oids,
     types::Datum,
 };

@@ -15,13 +15,14 @@ use std::sync::Arc;
 
 use catalog::{
     Table,
-    decoding_notes::Definitions,
     error::{SqlResult, SqlState},
     garbage,
+    store::decoding_notes::Definitions,
     table_locks::Mode,
 };
 use kv::ScanOptions;
 use proto::keyspace::{SQL_KEYSPACE, index_range};
+use table::write::{BulkWriter, ConflictCheck, Target, WriteOptions, recorder::ChangeRecorder};
 
 use super::Session;
 use crate::{
@@ -29,7 +30,6 @@ use crate::{
     gateway::Gateway,
     table_locks::TableLockRequest,
 };
-use table::write::{BulkWriter, ConflictCheck, Target, WriteOptions, recorder::ChangeRecorder};
 
 /// The minimum number of rows for a bulk load into an existing table. For fewer, its catalog change does not pay off.
 pub(super) const LEAST_ROWS: usize = 10_000;

@@ -5,20 +5,21 @@ use std::{collections::BTreeSet, sync::Arc};
 use catalog::{
     CatalogSnapshot, FenceOutcome,
     access::Class,
-    acl, analyzer_catalog,
+    analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
     name::RelationName,
+    role::acl,
     store,
     table_locks::Mode,
 };
 use pg::ddl::Lock;
+use table::write::locking;
 
 use super::{Session, portal::RunningStatement, run::guarded};
 use crate::{
     ddl::PendingDdl,
     table_locks::{TableLockRequest, WeakLockRequest, not_available},
 };
-use table::write::locking;
 
 /// Returns the ids and names of the relations that LOCK TABLE locks for `name`: a table and its descendants, or a view
 /// and all that it reads. Fails with 42501 if the user lacks the privilege for `mode`.

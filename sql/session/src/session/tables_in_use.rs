@@ -100,7 +100,7 @@ impl Session {
 /// Returns the ids of the tables that must not be in use (by a cursor or a deferred check) for this CREATE INDEX or
 /// ALTER TABLE. The list is empty for a rename. Dropping a foreign key adds the referenced table.
 fn named_tables(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<u32> {
-    use AlterAction::{DropConstraint, Rename, RenameColumn, RenameConstraint, SetSchema};
+    use pg::ddl::AlterAction::{DropConstraint, Rename, RenameColumn, RenameConstraint, SetSchema};
     let tables = match statement {
         Ddl::CreateIndex(create) => catalog.relation(&create.table).map(|table| catalog.with_partitions(table.id)),
         Ddl::AlterTable(alter) => match &alter.actions[..] {

@@ -73,7 +73,7 @@ impl Group {
     }
 
     fn word(&mut self, keyword: Keyword) {
-        use Keyword as K;
+        use sqlparser::keywords::Keyword as K;
         match keyword {
             K::WHEN | K::THEN | K::ELSE => self.end_item(),
             K::AND if self.is_between => self.is_between = false,

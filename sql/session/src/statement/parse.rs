@@ -162,7 +162,9 @@ fn by_grammar(sql: &str) -> SqlResult<Command> {
 /// Converts a BEGIN or SET TRANSACTION from PostgreSQL's parse tree to sqlparser's, which is the form that the session
 /// runs. DEFERRABLE is omitted, because sqlparser cannot represent it.
 pub(crate) fn transaction_control(statement: &TransactionModes) -> ast::Statement {
-    use ast::{TransactionAccessMode as Access, TransactionIsolationLevel as Level, TransactionMode as Mode};
+    use sqlparser::ast::{
+        TransactionAccessMode as Access, TransactionIsolationLevel as Level, TransactionMode as Mode,
+    };
     let level = statement.isolation.as_deref().map(|level| match level {
         "serializable" => Level::Serializable,
         "repeatable read" => Level::RepeatableRead,

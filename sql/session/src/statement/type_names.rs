@@ -15,7 +15,7 @@ use super::{identifier::folded, parse::MAX_DEPTH};
 
 /// Returns the built-in type for a parsed name. Fails with 42704 for an unknown type, and 0A000 for an unsupported one.
 pub fn column_type(data_type: &DataType) -> SqlResult<ColumnType> {
-    use DataType as D;
+    use sqlparser::ast::DataType as D;
     Ok(match data_type {
         D::Boolean | D::Bool => PgType::Bool.plain(),
         D::SmallInt(None) | D::Int2(None) => PgType::Int2.plain(),

@@ -133,7 +133,7 @@ impl Stream {
     }
 
     fn add(&mut self, message: LogicalReplicationMessage, bytes: usize) -> SqlResult<()> {
-        use LogicalReplicationMessage as Message;
+        use pg_walstream::LogicalReplicationMessage as Message;
         let change = match message {
             Message::Begin { final_lsn, timestamp, xid } if self.open.is_none() => {
                 let (commit_lsn, commit_us, changes) = (Lsn(final_lsn), unix_us(timestamp), Vec::new());

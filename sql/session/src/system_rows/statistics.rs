@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use catalog::{
-    CatalogSnapshot, Table, acl,
+    CatalogSnapshot, Table,
     error::SqlResult,
+    role::acl,
     system::{PG_CATALOG, indexes, oids, table::SystemTable},
     types::PgType,
 };

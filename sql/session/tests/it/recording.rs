@@ -2,7 +2,8 @@
 //! transaction spills its writes.
 
 use catalog::{
-    CatalogSnapshot, decoding_notes,
+    CatalogSnapshot,
+    store::decoding_notes,
     types::{FormatSettings, text},
 };
 use proto::{Timestamp, keyspace::split_prefix};

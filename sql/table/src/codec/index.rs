@@ -191,7 +191,7 @@ impl TermKind {
         if index.entries != IndexEntryKind::ClassTerms {
             return keys.iter().map(|key| TermKind::of(index.entries, key.gives().pg_type.oid())).collect();
         }
-        let kind = |(key, clauses): (&Expression, catalog::expression::KeyClauses)| {
+        let kind = |(key, clauses): (&Expression, catalog::descriptor::expression::KeyClauses)| {
             let of = key.gives().pg_type.oid();
             let has_trigrams = clauses.class.is_some_and(|class| pg::terms::is_trigram_class(&class.name));
             let scalar = pg::eval::class_terms::has_scalar(of).then_some(TermKind::Scalar);

@@ -1,8 +1,9 @@
 //! Formats keys as readable text, for EXPLAIN and for region boundaries. Pure logic, without I/O.
 
 use catalog::{
-    CatalogSnapshot, TableDescriptor, acl,
+    CatalogSnapshot, TableDescriptor,
     descriptor::IndexDescriptor,
+    role::acl,
     types::{Datum, FormatSettings, text},
 };
 use proto::{

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use catalog::{
     Table, TableDescriptor,
     annotation::AnnotationKind,
+    descriptor::record,
     error::{SqlError, SqlResult},
     name::quoted,
-    record,
     store::{self, COLUMN_STATISTICS, SAMPLES, SUMMARIES, statistics_key},
     system::indexes::{self, Index},
     types::{Datum, values},

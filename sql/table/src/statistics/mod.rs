@@ -36,11 +36,9 @@ use arrow::array::ArrayRef;
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, LeasedCatalog, Table,
+    descriptor::record,
     error::{SqlError, SqlResult},
-    record,
-    store::{
-        OBJECT_STATISTICS, SAMPLES, SUMMARIES, statistics_key, {self},
-    },
+    store::{self, OBJECT_STATISTICS, SAMPLES, SUMMARIES, statistics_key},
     types::{ColumnType, Datum, values},
     user_types,
 };
@@ -52,10 +50,6 @@ use pg::Value;
 use proto::keyspace::{SQL_KEYSPACE, index_range};
 use tokio::{runtime::Handle, sync::Notify};
 
-pub use self::{
-    analysis::AnalyzeOptions,
-    sample::{ColumnSummary, Summary},
-};
 use self::{
     analysis::{AutomaticEvaluator, ObjectAnalysis, RowSample},
     column::{ColumnRecord, IndexAnalysis},
@@ -67,6 +61,11 @@ use crate::{
     counters::{Counter, Counters},
     expression::SharedEvaluator,
     read::scan_spec::ScanSpec,
+};
+
+pub use self::{
+    analysis::AnalyzeOptions,
+    sample::{ColumnSummary, Summary},
 };
 
 /// A table with fewer rows than this counts as small, and any plan for it is fast. The planner normally ignores

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use catalog::{
     CatalogSnapshot,
+    descriptor::record,
     error::SqlResult,
-    record,
     store::{self, PARTITIONED_ROWS, statistics_key},
 };
 use kv::{Client, ScanOptions};

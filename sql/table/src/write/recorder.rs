@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   a row of an existing table                ──► the write history of its key (kv::mvcc::history)
-//!   a row in a new storage id                 ──► Note::Rows (catalog::decoding_notes)
+//!   a row in a new storage id                 ──► Note::Rows (catalog::store::decoding_notes)
 //!   a row whose history is full               ──► Note::Rows
 //!   a row of a table published meanwhile      ──► Note::Rows
 //!   TRUNCATE, a message                       ──► Note::Truncate, Note::Message
@@ -29,8 +29,8 @@ use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, TableDescriptor,
     changes::CatalogChanges,
-    decoding_notes::{self, BEFORE_ALL, Definitions, FIRST_SEQUENCE, Note, RowWrite},
     error::{SqlError, SqlResult},
+    store::decoding_notes::{self, BEFORE_ALL, Definitions, FIRST_SEQUENCE, Note, RowWrite},
 };
 use kv::Txn;
 use parking_lot::Mutex;

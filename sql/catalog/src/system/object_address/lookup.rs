@@ -15,10 +15,11 @@ use super::{
     DEFAULT_ACL_KINDS, NAMED_KINDS, NamedKind, PG_CAST, PG_DEFAULT_ACL, PG_LARGEOBJECT, Row, class_of, invalid,
 };
 use crate::{
-    CatalogSnapshot, acl, analyzer_catalog,
+    CatalogSnapshot, analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
     name::PG_CATALOG,
     oids,
+    role::acl,
     system::functions::FunctionCatalog,
     types::Datum,
 };

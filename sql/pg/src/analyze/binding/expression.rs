@@ -19,7 +19,7 @@ use crate::{
     Address, AnalyzerCatalog, SessionSnapshot,
     analyze::{
         casts::probe::Subject,
-        dependencies::{PG_CLASS, PG_TYPE},
+        objects::dependencies::{PG_CLASS, PG_TYPE},
     },
     catalog::aliases,
     extensions::{self, base_type},

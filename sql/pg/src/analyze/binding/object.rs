@@ -18,11 +18,11 @@ use crate::{
     Address, AnalyzerCatalog, Object, ObjectKind, SessionSnapshot,
     catalog::aliases,
     compat::{
-        late_arbiters, stored_in_lists,
-        view_writes::{with_writable_views, without_rules},
+        rows::stored_in_lists,
+        rules::late_arbiters,
+        views::view_writes::{with_writable_views, without_rules},
     },
-    oids,
-    oids::{INLINE_CODE, PG_CATALOG, object_of, table_of},
+    oids::{self, INLINE_CODE, PG_CATALOG, object_of, table_of},
     parse::{
         collate::{self, Parentheses},
         parsed::{parse, qualified, quoted},

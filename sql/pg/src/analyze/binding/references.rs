@@ -13,13 +13,12 @@ use rupg_sql::nodes::{Node, ResTarget, TypeCast, TypeName};
 use rupg_types::{Value, oid};
 
 use super::{
-    range_table,
-    range_table::{ColumnName, Origin, RangeItem},
+    range_table::{self, ColumnName, Origin, RangeItem},
     source::parse_tree,
 };
 use crate::{
     Address,
-    compat::pg15,
+    compat::version::pg15,
     extensions::base_type,
     oids::object_of,
     parse::{in_lists, json_subscripts, walk::clauses},
@@ -205,7 +204,7 @@ impl<'a> Collector<'a> {
                 _ => break query.map_err(pg15::worded)?,
             }
         };
-        crate::analyze::trial::check_expressions(&query, self.runtime)?;
+        crate::analyze::objects::trial::check_expressions(&query, self.runtime)?;
         query.targets.iter().for_each(|target| self.expression(&target.expr, &[&query]));
         Ok(query.targets.into_iter().map(|target| target.expr).collect())
     }

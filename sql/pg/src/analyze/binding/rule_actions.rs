@@ -16,7 +16,7 @@ use rupg_sql::nodes::{
 
 use super::{rewrite::relation_oid, rules::BoundRules};
 use crate::{
-    compat::{rule_notify, rule_returning::Write, rule_rows},
+    compat::rules::{rule_notify, rule_returning::Write, rule_rows},
     parse::{parsed::not_yet, walk::each_node},
     runtime::Runtime,
 };

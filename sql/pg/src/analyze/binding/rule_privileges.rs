@@ -15,7 +15,7 @@ use rupg_common::Result;
 use rupg_sql::nodes::{Node, RangeSubselect, RangeVar, SelectStmt};
 
 use super::{rewrite::relation_oid, rule_actions::ProductQuery, rules::BoundRules};
-use crate::{analyze::privileges::Authorship, compat::rule_rows, parse::parsed::not_yet, runtime::Runtime};
+use crate::{analyze::privileges::Authorship, compat::rules::rule_rows, parse::parsed::not_yet, runtime::Runtime};
 
 /// The parts of INSERT, UPDATE or DELETE.
 struct WriteParts<'a> {

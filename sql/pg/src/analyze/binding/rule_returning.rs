@@ -14,7 +14,7 @@ use rupg_sql::nodes::{
 
 use super::{rule_actions::ProductQuery, rules::BoundRules};
 use crate::{
-    compat::{rule_returning::Write, source::scope::is_star},
+    compat::{rules::rule_returning::Write, source::scope::is_star},
     parse::{parsed::not_yet, walk::each_node},
 };
 

@@ -18,7 +18,10 @@ use super::{
 };
 use crate::{
     analyze::privileges::Authorship,
-    compat::{rule_notify, rule_rows, view_writes::without_rules},
+    compat::{
+        rules::{rule_notify, rule_rows},
+        views::view_writes::without_rules,
+    },
     parse::{parsed::not_yet, tokens::Tokens},
     runtime::Runtime,
 };

@@ -13,10 +13,10 @@ use rupg_pgcatalog::builtin::SessionType;
 use rupg_sql::nodes::{Node, RuleStmt};
 
 use super::{references::Collector, source::parse_tree};
-use crate::compat::rule_returning::ReturningList;
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     catalog::aliases,
+    compat::rules::rule_returning::ReturningList,
     oids::object_of,
     parse::{parsed::not_yet, tokens::Tokens},
     runtime::Runtime,

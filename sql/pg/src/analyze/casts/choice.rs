@@ -13,7 +13,7 @@ use super::{
     context_of,
     sites::{Call, Rule},
 };
-use crate::{compat::pg15, oids::PG_CATALOG, parse::parsed::not_yet};
+use crate::{compat::version::pg15, oids::PG_CATALOG, parse::parsed::not_yet};
 
 /// The use of a user-defined cast for one operand.
 #[derive(Clone, Copy, PartialEq, Eq)]

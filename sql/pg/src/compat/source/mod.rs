@@ -13,8 +13,10 @@ use rupg_sql::nodes::{CommonTableExpr, List, Node, RangeVar, ResTarget, SelectSt
 
 use self::scope::{RowVariable, Scope, is_star, strings};
 use super::{
-    any_array, computed_fields, conflict_defaults, function_alias, row_expansion, set_values, standard_domains,
-    stored_in_lists, text_casts,
+    any_array, function_alias,
+    rows::{computed_fields, row_expansion, stored_in_lists},
+    set_values, standard_domains, text_casts,
+    views::conflict_defaults,
 };
 use crate::{
     ParsedStatement, Result,
@@ -114,7 +116,7 @@ pub(crate) fn has_candidates(statement: &mut Node, env: &dyn Env) -> bool {
                 Node::InsertStmt(insert) => {
                     !conflict_defaults::assignments(insert).is_empty()
                         || set_values::has_call(insert)
-                        || !super::excluded_row::references(insert).is_empty()
+                        || !super::views::excluded_row::references(insert).is_empty()
                 }
                 Node::TypeCast(cast) => standard_domains::base_type(cast).is_some(),
                 Node::FuncCall(call) => defines && any_array::takes_any_array(call),
@@ -150,8 +152,8 @@ pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Ed
     let rule = if let Node::RuleStmt(rule) = &statement { Some(rule.clone()) } else { None };
     queries(&mut statement).into_iter().for_each(|query| walk.node(query));
     if let Some(mut rule) = rule {
-        super::rule_returning::correct(&mut rule, &walk.tokens, &mut walk.edits);
-        super::rule_notify::correct(&rule, &walk.tokens, &mut walk.edits);
+        super::rules::rule_returning::correct(&mut rule, &walk.tokens, &mut walk.edits);
+        super::rules::rule_notify::correct(&rule, &walk.tokens, &mut walk.edits);
     }
     walk.edits
 }
@@ -210,7 +212,7 @@ impl Walk<'_> {
             Node::InsertStmt(insert) => {
                 conflict_defaults::correct(insert, self.scope.env, &self.tokens, &mut self.edits);
                 set_values::correct(insert, &self.tokens, &mut self.edits);
-                super::excluded_row::correct(insert, self.scope.env, &self.tokens, &mut self.edits);
+                super::views::excluded_row::correct(insert, self.scope.env, &self.tokens, &mut self.edits);
                 self.with(insert.withClause.take());
                 if let Some(Node::SelectStmt(mut source)) = insert.selectStmt.take() {
                     self.select(&mut source, true);

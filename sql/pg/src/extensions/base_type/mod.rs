@@ -17,10 +17,10 @@
 
 pub(crate) mod catalog;
 pub(crate) mod forms;
-mod lower;
+pub(crate) mod lower;
 pub mod members;
 pub(super) mod regoperator;
-mod retype;
+pub(crate) mod retype;
 pub(crate) mod runtime;
 
 use std::{

@@ -10,7 +10,7 @@ use rupg_types::{Record, Value, oid};
 use crate::{
     Column, Statement,
     analyze::privileges::Authorship,
-    compat::{column_definitions::Field, nested_domains, pg15},
+    compat::{column_definitions::Field, nested_domains, version::pg15},
     eval::{RowEnvironment, Scalar, fast_path},
     extensions::base_type::forms,
     relations,

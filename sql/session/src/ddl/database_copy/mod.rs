@@ -24,12 +24,13 @@ use catalog::{
     CatalogSnapshot, Database, ObjectDescriptor, Roles, SequenceDescriptor, Table, TableDescriptor,
     access::Securable,
     database,
-    descriptor::TEMPORARY,
+    descriptor::{TEMPORARY, record},
     error::{SqlError, SqlResult},
     large_object::{self, Metadata},
-    protection::{Protection, ProtectionChange},
-    record,
-    role::SettingDefault,
+    role::{
+        SettingDefault,
+        protection::{Protection, ProtectionChange},
+    },
     store::{self, COLUMN_STATISTICS, OBJECT_STATISTICS, PARTITIONED_ROWS, SAMPLES, SUMMARIES, statistics_key},
     types::FormatSettings,
     user_types,
@@ -45,13 +46,14 @@ use table::{
     statistics::{Summary, column, object::Definition},
 };
 
-pub use self::records::{RecordSource, Records};
 use self::{records::Cursor, renumbering::Renumbering, roles::RoleMapping};
 use super::{
     PendingDdl,
     rewrite::{Copier, Rewrite, Source, missing_value},
 };
 use crate::{backend::Backend, gateway::Gateway};
+
+pub use self::records::{RecordSource, Records};
 
 /// Where the original of a copy is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

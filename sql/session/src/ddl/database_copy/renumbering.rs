@@ -13,7 +13,7 @@ use catalog::{
     CatalogSnapshot, ObjectDescriptor, SequenceDescriptor, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
     error::{SqlError, SqlResult, SqlState},
-    protection::Protection,
+    role::protection::Protection,
     types::{ColumnType, Datum, PgType},
 };
 use pg::{ObjectKind, oids};

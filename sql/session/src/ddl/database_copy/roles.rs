@@ -5,7 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use catalog::{Role, Roles, acl::Acl, error::SqlResult, protection::Protection, store};
+use catalog::{
+    Role, Roles,
+    error::SqlResult,
+    role::{acl::Acl, protection::Protection},
+    store,
+};
 
 use crate::ddl::PendingDdl;
 

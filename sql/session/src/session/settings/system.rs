@@ -5,7 +5,7 @@ use std::sync::Arc;
 use catalog::{
     Roles,
     error::{SqlError, SqlResult},
-    placement,
+    snapshot::placement,
 };
 use proto::version::Feature;
 

@@ -7,9 +7,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
     CatalogSnapshot, Sequence, Table, TableDescriptor,
     access::{Securable, denied},
-    acl, analyzer_catalog,
+    analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
     oids,
+    role::acl,
     types::{Datum, FormatSettings, binary},
 };
 use parking_lot::Mutex;

@@ -1,8 +1,8 @@
 //! The SQL functions of replication origins (PostgreSQL manual, 9.27.6).
 
 use catalog::{
-    acl,
     error::{SqlError, SqlResult, SqlState},
+    role::acl,
     types::Datum,
 };
 use kv::Txn;

@@ -6,8 +6,8 @@ use catalog::{
     CatalogSnapshot, ObjectDescriptor,
     access::denied,
     error::{Severity, SqlError, SqlResult, SqlState},
+    object::properties::Subscription,
     oids,
-    properties::Subscription,
     subscription::origin_name,
     types::Datum,
 };

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 use catalog::{
     Object,
     error::{SqlError, SqlResult, SqlState},
-    properties::Subscription,
+    object::properties::Subscription,
     subscription::origin_name,
 };
 use futures::FutureExt;

@@ -14,7 +14,7 @@ use std::{fmt, sync::Arc};
 
 use catalog::{
     error::{SqlResult, SqlState},
-    placement,
+    snapshot::placement,
 };
 use futures::future::BoxFuture;
 use pg::{

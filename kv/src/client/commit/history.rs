@@ -1,0 +1,107 @@
+//! Records the write histories ([`crate::mvcc::history`]) of a transaction until its writes are sent to the stores.
+
+use std::any::Any;
+
+use bytes::Bytes;
+use proto::wire::{Mutation, MutationKind};
+
+use crate::{
+    Error,
+    client::Txn,
+    mvcc::history::{self, Entry},
+};
+
+/// Approximate memory of a recorded write, in addition to its value.
+const ENTRY_OVERHEAD: usize = 96;
+
+/// The recorded writes of all keys in the write buffer, oldest first.
+#[derive(Debug, Default)]
+pub(in crate::client) struct HistoryLog {
+    entries: Vec<(Bytes, Entry)>,
+    value_bytes: usize,
+}
+
+fn value_len(entry: &Entry) -> usize {
+    entry.value.as_ref().map_or(0, Bytes::len)
+}
+
+impl HistoryLog {
+    pub(in crate::client) fn push(&mut self, key: Bytes, entry: Entry) {
+        self.value_bytes += value_len(&entry);
+        self.entries.push((key, entry));
+    }
+
+    pub(in crate::client) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Removes the entries of the generations after `keep`.
+    pub(in crate::client) fn roll_back_to(&mut self, keep: u64) {
+        while let Some((_, entry)) = self.entries.pop_if(|(_, entry)| entry.generation > keep) {
+            self.value_bytes -= value_len(&entry);
+        }
+    }
+
+    /// Returns the approximate memory use in bytes. `shared` bytes of values are counted with the write buffer.
+    pub(in crate::client) fn weight(&self, shared: usize) -> usize {
+        ENTRY_OVERHEAD * self.entries.len() + self.value_bytes.saturating_sub(shared)
+    }
+
+    /// Gives the sorted `mutations` their histories. A key whose write was spilled before it was recorded gets a
+    /// mutation that only carries the history.
+    pub(in crate::client) fn attach(&self, mutations: &mut Vec<Mutation>) {
+        if self.is_empty() {
+            return;
+        }
+        let (mut sorted, written) = (Vec::from_iter(&self.entries), mutations.len());
+        sorted.sort_by(|a, b| a.0.cmp(&b.0));
+        let mut at = 0;
+        for of_key in sorted.chunk_by(|a, b| a.0 == b.0) {
+            let (key, entries) = (&of_key[0].0, Vec::from_iter(of_key.iter().map(|(_, entry)| entry.clone())));
+            while at < written && mutations[at].key < *key {
+                at += 1;
+            }
+            match mutations[..written].get_mut(at).filter(|mutation| mutation.key == *key) {
+                Some(mutation) => mutation.history = history::encode(entries, value_of(mutation)),
+                None => mutations.push(Mutation {
+                    kind: MutationKind::Lock as i32,
+                    key: key.clone(),
+                    history: history::encode(entries, None),
+                    ..Mutation::default()
+                }),
+            }
+        }
+        if mutations.len() > written {
+            mutations.sort_by(|a, b| a.key.cmp(&b.key));
+        }
+    }
+}
+
+/// Returns the value that a mutation writes, if any.
+fn value_of(mutation: &Mutation) -> Option<&Bytes> {
+    matches!(mutation.kind(), MutationKind::Put | MutationKind::Insert).then_some(&mutation.value)
+}
+
+impl Txn {
+    /// Appends a write to the history of `key`, which the transaction must have written. `value` is `None` for a
+    /// delete.
+    ///
+    /// The entry is undone with the writes since a savepoint. It counts towards the memory that [`Txn::make_room`]
+    /// limits, but not towards the limits that fail with [`Error::TooLarge`].
+    pub fn record_write(&self, key: Bytes, sequence: u64, value: Option<Bytes>) -> Result<(), Error> {
+        self.write(|buffer| {
+            buffer.record(key, Entry { sequence, value, ..Entry::default() });
+            Ok(())
+        })
+    }
+
+    /// Returns the value that the caller has attached to the transaction, if it has this type.
+    pub fn attachment<T: Any>(&self) -> Option<&T> {
+        self.inner.attachment.get()?.downcast_ref()
+    }
+
+    /// Attaches a value to all handles of the transaction. Only the first call has an effect.
+    pub fn attach<T: Any + Send + Sync>(&self, value: T) {
+        let _ = self.inner.attachment.set(Box::new(value));
+    }
+}

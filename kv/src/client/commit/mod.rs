@@ -1,0 +1,667 @@
+//! Does the I/O for the `Committer` state machine: sends its requests, waits for responses, and sleeps between retries.
+
+pub mod committer;
+pub(super) mod history;
+pub(super) mod speculation;
+pub(super) mod spill;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::{
+    FutureExt, Stream, StreamExt,
+    future::{BoxFuture, poll_fn, try_join},
+    stream::{self, FuturesUnordered},
+};
+use proto::{
+    KeyRange, Timestamp,
+    wire::{
+        CommitRequest, HeartbeatTxnRequest, LockRecord, Mutation, PrewriteRequest, RollbackRequest, kv_request::Body,
+        kv_response,
+    },
+};
+
+use self::committer::{Committer, Effect, Event, MutationRange, Protocol, RetryState, SendId};
+use super::{
+    COMMIT_MEMORY, Client, KnownReads, Route,
+    backoff::{Backoff, MANY_KEYS, patience, patience_for},
+    locks::{held_locks::LockToVerify, resolver::LockWait},
+    read::{unexpected, wrong_answer},
+    route::{Attempt, Deadline},
+    serializable::{conflicts::commit_horizon, tracked_reads::TrackedReads, validate::Validation},
+    txn::CommitBound,
+};
+use crate::{Error, Reply, error::KeyErrorClass, planted::Planted};
+
+/// Maximum bytes of mutations in one request, so that its Raft log entry does not delay later entries for long.
+pub(crate) const MAX_REQUEST_BYTES: usize = 512 << 10;
+/// Maximum number of keys in one request, so that its Raft log entry does not delay later entries for long.
+pub(crate) const MAX_REQUEST_KEYS: usize = 2048;
+/// A transaction that writes at most this many keys resolves other transactions' locks one by one, not in batches.
+const FEW_KEYS: usize = 16;
+/// Maximum number of concurrent requests of one commit.
+const MAX_PARALLEL: usize = 16;
+/// Maximum number of concurrent requests of a large commit. More would only queue in the store's Raft loop, and delay
+/// Raft heartbeats.
+pub(crate) const MAX_PARALLEL_FULL: usize = 4;
+
+/// The parameters of one commit, shared by its requests.
+pub(crate) struct CommitJob {
+    pub(crate) client: Client,
+    pub(crate) start_ts: Timestamp,
+    /// The lower bound of the commit timestamp, usually a recent timestamp from PD.
+    pub(crate) floor: Timestamp,
+    /// The exclusive upper bound of the commit timestamp.
+    pub(crate) max_commit_ts: Option<CommitBound>,
+    /// The TTL of the locks, counted from `start_ts`.
+    pub(crate) ttl: Duration,
+    pub(crate) mutations: Vec<Mutation>,
+    /// The rows that the transaction has locked but not written, sorted. The commit verifies that their row locks were
+    /// held until all writes were prewritten.
+    pub(crate) proven: Vec<LockToVerify>,
+    /// Whether a 1PC or async commit must use exactly the timestamp `floor` + 1. The row locks in `proven` then need no
+    /// check after the prewrites.
+    ///
+    /// This is safe because the locks were still held after PD issued `floor`. Any later owner of those rows thus reads
+    /// above `floor`. It either sees this commit, or its read makes the leader refuse `floor` + 1.
+    pub(crate) only_above_floor: bool,
+    /// Whether each region leader must ask PD for the lower bound of the commit timestamp. Set if this client has
+    /// skipped its own request to PD.
+    pub(crate) leader_takes_floor: bool,
+    /// The reads to validate. Empty unless the transaction is serializable.
+    pub(crate) reads: Reads,
+    /// For each store, how many latest-version reads it had reported before `floor` was fetched. Such reads have no
+    /// timestamp. A leader uses the count to detect newer reads of the written keys, and commits after them
+    /// (`newest.rs`).
+    pub(crate) known: Arc<KnownReads>,
+    /// Whether the transaction has spilled its writes to the stores. Then all its keys are already prewritten, and
+    /// `mutations` has only the primary.
+    pub(crate) spilled: bool,
+}
+
+impl CommitJob {
+    /// Creates the state machine of this commit, and moves the mutations into it.
+    fn committer(&mut self) -> Committer {
+        let mutations = std::mem::take(&mut self.mutations);
+        let (one_pc, reads) = (self.proven.is_empty() || self.only_above_floor, !self.reads.spans.is_empty());
+        match self.spilled {
+            true => Committer::spilled(mutations),
+            false => Committer::new(mutations, one_pc, reads),
+        }
+    }
+}
+
+/// The reads of a serializable transaction. Empty at other isolation levels.
+#[derive(Default)]
+pub(crate) struct Reads {
+    /// The key ranges that were read, sorted and disjoint.
+    pub(crate) spans: Vec<KeyRange>,
+    /// The snapshot at which the transaction has read `spans`.
+    pub(crate) snapshot: Timestamp,
+    /// The timestamp that was fetched from PD when the commit began, if any. The validation of the reads can reuse it,
+    /// which saves a request to PD.
+    pub(crate) fresh: Option<Timestamp>,
+    /// The highest commit timestamp that any of the transaction's locked rows had when it was locked.
+    pub(crate) newest: Timestamp,
+    /// The transaction's registration with this node's `ConflictTracker`, which checks serializable reads.
+    pub(crate) tracked: Option<Box<TrackedReads>>,
+}
+
+impl Reads {
+    /// Collects the reads that the commit has to validate. `mutations` has the transaction's writes. `proven` has the
+    /// rows that it has locked without writing them.
+    pub(crate) fn new(
+        txn: &super::Txn,
+        tracked: Option<Box<TrackedReads>>,
+        mutations: &[Mutation],
+        proven: &[LockToVerify],
+    ) -> Self {
+        let snapshot = txn.first_snapshot();
+        let Some(mut tracked) = tracked.filter(|_| !txn.client().has(Planted::SkipValidation)) else {
+            return Reads { snapshot, ..Reads::default() };
+        };
+        let mut spans = tracked.begin_commit();
+        tracked.add_locked(proven.iter().map(|proof| &proof.key));
+        // The prewrite checks each written key for versions newer than its `seen_ts`. If `seen_ts` is not later than
+        // the transaction's start, that check already covers the read, so the key needs no validation.
+        let unchanged = |mutation: &&Mutation| mutation.seen_ts <= txn.start_ts().0;
+        mutations.iter().filter(unchanged).for_each(|mutation| spans.forget(&mutation.key));
+        Reads { spans: spans.take(), snapshot, tracked: Some(tracked), ..Reads::default() }
+    }
+
+    /// Returns whether this is a serializable transaction that must not be reordered, that is, placed earlier in the
+    /// serial order than its commit timestamp (`reorder.rs`). Such a transaction needs a new timestamp from PD, to
+    /// commit after the concurrent writes that it may have missed.
+    pub(crate) fn keeps_commit_order(&self) -> bool {
+        self.tracked.as_ref().is_some_and(|tracked| !tracked.may_reorder)
+    }
+
+    /// Reports a serializable transaction's `outcome` to this node's `ConflictTracker`, unless the outcome is unknown.
+    /// Returns `outcome`.
+    fn end(&self, outcome: Result<Timestamp, Error>) -> Result<Timestamp, Error> {
+        if let Some(tracked) = self.tracked.as_ref().filter(|_| !matches!(outcome, Err(Error::CommitUnknown(_)))) {
+            tracked.end(outcome.as_ref().ok().copied());
+        }
+        outcome
+    }
+}
+
+impl Client {
+    /// Returns whether to let the leader fetch the commit's timestamp from PD, instead of fetching it here. This saves
+    /// a round trip if the leader's node also runs PD, and costs nothing extra otherwise.
+    ///
+    /// It applies to a small commit whose keys are all led by one store, if PD is remote. `mutations` must be sorted.
+    pub(super) fn leader_should_ask_pd(&self, mut mutations: &[Mutation]) -> bool {
+        if !self.inner.pd.is_remote() || mutations.len() >= MANY_KEYS {
+            return false;
+        }
+        let (regions, mut store) = (self.inner.regions.read(), None);
+        while let Some(first) = mutations.first() {
+            let route = regions.locate(&first.key).filter(|route| *store.get_or_insert(route.store) == route.store);
+            let Some(route) = route else { return false };
+            mutations = &mutations[mutations.partition_point(|write| route.region.range.contains(&write.key))..];
+        }
+        store.is_some()
+    }
+}
+
+/// How long a commit that holds locks waits for a lock of a younger transaction before it fails with a conflict.
+///
+/// Commits prewrite all their regions in parallel, so they can deadlock. This timeout breaks every such deadlock,
+/// because in any cycle some transaction waits for a younger one.
+const WAIT_FOR_YOUNGER: Duration = Duration::from_secs(1);
+
+type PendingEffect = BoxFuture<'static, Option<Event>>;
+
+/// Runs a commit to its end. Returns the commit timestamp.
+pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
+    let mut committer = job.committer();
+    let job = Arc::new(Job { keys: committer.mutations().to_vec(), job, is_declined: false.into() });
+    let client = job.job.client.clone();
+    let latest = client.inner.clock.now() + COMMIT_MEMORY;
+    let mut deadline = Deadline(client.deadline().0.min(latest));
+    let mut asked = false;
+    let mut waiting: VecDeque<Effect> = committer.step(Event::Start).into();
+    let mut doing: FuturesUnordered<PendingEffect> = FuturesUnordered::new();
+    let mut heartbeat_armed = false;
+    let mut met = BTreeMap::new();
+    let mut gives_way = |lock: &LockRecord| {
+        let now = client.inner.clock.now();
+        lock.start_ts > job.job.start_ts.0
+            && now > *met.entry((lock.start_ts, lock.key.clone())).or_insert(now) + WAIT_FOR_YOUNGER
+    };
+    loop {
+        while (doing.len() < job.parallel() || !committer.is_prewriting())
+            && let Some(effect) = waiting.pop_front()
+        {
+            match effect {
+                Effect::Finish(Ok(at)) if client.has(Planted::ValidateAfterDecision) => {
+                    return job.validate(at, true, deadline).await.map(|()| at);
+                }
+                Effect::Finish(outcome) => return job.job.reads.end(outcome),
+                Effect::CommitRest { runs, commit_ts } => job.commit_rest(runs, commit_ts),
+                Effect::Rollback { runs } => job.roll_back(runs),
+                Effect::AskPrimary { .. } if !asked => {
+                    asked = true;
+                    // Extend the deadline to ask for the outcome, but never beyond `latest`. After that time the
+                    // primary's commit record may be deleted, and a committed transaction could look rolled back.
+                    deadline = Deadline(
+                        (deadline.0.max(client.inner.clock.now()) + client.inner.config.outcome_grace).min(latest),
+                    );
+                    doing.push(job.clone().perform(effect, deadline).map(Some).boxed());
+                }
+                Effect::ClearLock { id, lock } if committer.holds_locks() && gives_way(&lock) => {
+                    step(&mut committer, &mut waiting, Event::Refused(id, Error::Conflict { key: lock.key }));
+                }
+                _ if client.is_late(deadline) => {
+                    let why = format!("the commit of transaction {} ran out of time", job.job.start_ts);
+                    step(&mut committer, &mut waiting, Event::Deadline(why));
+                }
+                effect => {
+                    // The usual case: one request, nothing else to wait for.
+                    if doing.is_empty() && waiting.is_empty() && !committer.holds_locks() {
+                        let event = job.clone().perform(effect, deadline).await;
+                        step(&mut committer, &mut waiting, event);
+                    } else {
+                        doing.push(job.clone().perform(effect, deadline).map(Some).boxed());
+                    }
+                }
+            }
+        }
+        if committer.holds_locks() && !heartbeat_armed {
+            heartbeat_armed = true;
+            doing.push(job.clone().heartbeat(deadline).boxed());
+        }
+        match next(&mut doing).await {
+            Some(Some(event)) => step(&mut committer, &mut waiting, event),
+            Some(None) => heartbeat_armed = false,
+            None if waiting.is_empty() => {
+                return Err(Error::CommitUnknown("the committer stopped without an outcome".into()));
+            }
+            None => {}
+        }
+    }
+}
+
+/// Waits until one of `requests` completes. Requests to the node's own store that start in the same poll are handed to
+/// the store as one batch.
+async fn next<S: Stream + Unpin>(requests: &mut S) -> Option<S::Item> {
+    poll_fn(|cx| raftstore::together(|| requests.poll_next_unpin(cx))).await
+}
+
+/// Passes `event` to the commit's state machine, and appends the resulting effects (I/O actions) to the queue
+/// `waiting`. If the prewrite phase is over, the effects that were already queued are obsolete and are dropped.
+fn step(committer: &mut Committer, waiting: &mut VecDeque<Effect>, event: Event) {
+    let effects = committer.step(event);
+    if !committer.is_prewriting() {
+        waiting.clear();
+    }
+    waiting.extend(effects);
+}
+
+struct Job {
+    job: CommitJob,
+    /// Whether a leader has refused to validate the reads as part of a 1PC. The separate validation then fetches a new
+    /// timestamp from PD, because the leader may already have served reads above `Reads::fresh`.
+    is_declined: AtomicBool,
+    keys: Vec<Mutation>,
+}
+
+impl Job {
+    fn primary(&self) -> &Bytes {
+        &self.keys[0].key
+    }
+
+    fn parallel(&self) -> usize {
+        if self.keys.len() > MAX_REQUEST_KEYS { MAX_PARALLEL_FULL } else { MAX_PARALLEL }
+    }
+
+    async fn perform(self: Arc<Self>, effect: Effect, deadline: Deadline) -> Event {
+        match effect {
+            Effect::Prewrite { id, run, protocol, validated, repeat } => {
+                self.pause(repeat).await;
+                let patience = patience_for(run.len(), patience(repeat.count));
+                self.prewrite(id, run, (protocol, validated), patience, deadline)
+                    .await
+                    .unwrap_or_else(|e| Event::Refused(id, e))
+            }
+            Effect::Validate => Event::Validated(self.validate_first(deadline).await),
+            Effect::CommitPrimary { id, run, commit_ts, repeat } => {
+                self.pause(repeat).await;
+                let patience = patience(repeat.count);
+                self.commit_primary(id, run, commit_ts, patience, deadline)
+                    .await
+                    .unwrap_or_else(|e| Event::Refused(id, e))
+            }
+            Effect::ClearLock { id, lock } => {
+                let few = self.keys.len() <= FEW_KEYS;
+                let mut wait = if few { LockWait::writing_keys() } else { LockWait::writing_range() };
+                match self.job.client.clear_lock(&lock, &mut wait, deadline).await {
+                    Ok(()) => Event::Cleared(id),
+                    Err(error) => Event::Refused(id, error),
+                }
+            }
+            Effect::TakeTimestamp => Event::Timestamp(self.take_timestamp(deadline).await),
+            Effect::AskPrimary { repeat } => {
+                self.pause(repeat).await;
+                self.ask_primary(deadline).await
+            }
+            Effect::CommitRest { .. } | Effect::Rollback { .. } | Effect::Finish(_) => {
+                unreachable!("done by the loop itself")
+            }
+        }
+    }
+
+    /// Fetches the commit timestamp from PD after all writes are prewritten. Fails with `Error::Fenced` if it is at or
+    /// above `max_commit_ts`.
+    async fn take_timestamp(&self, deadline: Deadline) -> Result<Timestamp, Error> {
+        let at = self.take_proven_timestamp(deadline).await?;
+        // Check the upper bound again, because the gateway's catalog lease may have expired during the prewrites.
+        if self.job.max_commit_ts.as_ref().is_some_and(|bound| at >= bound.now()) { Err(Error::Fenced) } else { Ok(at) }
+    }
+
+    /// Fetches a commit timestamp from PD. Then checks that the reads are unchanged at it, and that the row locks are
+    /// still held. Does not check `max_commit_ts`.
+    async fn take_proven_timestamp(&self, deadline: Deadline) -> Result<Timestamp, Error> {
+        let (client, rows) = (&self.job.client, self.job.proven.clone());
+        if client.has(Planted::CheckLocksBeforeTimestamp) {
+            client.check_rows(self.job.start_ts, rows.clone(), deadline).await?;
+            return client.timestamp().await;
+        }
+        let ts = client.timestamp().await?;
+        // The order matters: first fetch the commit timestamp, then verify the row locks. Any transaction that locks
+        // those rows later reads above the commit timestamp, and so sees this transaction's writes.
+        let proven = client.check_rows(self.job.start_ts, rows, deadline);
+        try_join(self.validate(ts, true, deadline), proven).await.map(|_| ts)
+    }
+
+    /// Validates the transaction's reads for a commit at `at`. `holds_locks` is true if it may have prewritten locks.
+    async fn validate(&self, at: Timestamp, holds_locks: bool, deadline: Deadline) -> Result<(), Error> {
+        let CommitJob { client, start_ts, reads, .. } = &self.job;
+        if reads.spans.is_empty() {
+            return Ok(());
+        }
+        let validation = Validation { start_ts: *start_ts, snapshot: reads.snapshot, at, holds_locks };
+        match reads.tracked.as_deref().filter(|tracked| tracked.may_reorder) {
+            Some(tracked) => {
+                Box::pin(client.validate_or_reorder((&reads.spans, tracked), &self.keys, validation, deadline)).await
+            }
+            None => client.validate_reads(&reads.spans, validation, deadline).await,
+        }
+    }
+
+    /// Validates a serializable transaction's reads at a timestamp from PD, before anything is prewritten. Returns that
+    /// timestamp.
+    async fn validate_first(&self, deadline: Deadline) -> Result<Timestamp, Error> {
+        let client = &self.job.client;
+        let at = match self.job.reads.fresh.filter(|_| !self.is_declined.load(Ordering::Relaxed)) {
+            Some(ts) => ts,
+            None => client.timestamp().await?,
+        };
+        if !client.has(Planted::ValidateAfterDecision) {
+            self.validate(at, false, deadline).await?;
+        }
+        Ok(at)
+    }
+
+    async fn pause(&self, repeat: RetryState) {
+        if repeat.count > 0 {
+            let inner = &self.job.client.inner;
+            let pause = Backoff::ROUTING.nth(repeat.count, &inner.jitter).max(repeat.least);
+            inner.clock.sleep(pause).await;
+        }
+    }
+
+    /// Returns the longest prefix of `run` that fits into one request to one region, and the route to that region.
+    async fn head(&self, run: &MutationRange, deadline: Deadline) -> Result<(Route, MutationRange), Error> {
+        let route = self.job.client.locate(&self.keys[run.start].key, deadline).await?;
+        let (mut end, mut bytes) = (run.start, 0);
+        for mutation in &self.keys[run.clone()] {
+            bytes += mutation.key.len() + mutation.value.len() + mutation.history.len();
+            bytes += mutation.row_end.as_ref().map_or(0, |end| end.new_key.len());
+            let fits = bytes <= MAX_REQUEST_BYTES && end - run.start < MAX_REQUEST_KEYS;
+            if end > run.start && !(fits && route.region.range.contains(&mutation.key)) {
+                break;
+            }
+            end += 1;
+        }
+        Ok((route, run.start..end))
+    }
+
+    /// Splits the range of mutations `run` into parts that each fit into one request to one region.
+    async fn cut(&self, mut run: MutationRange, deadline: Deadline) -> Result<Vec<MutationRange>, Error> {
+        let mut runs = Vec::new();
+        while !run.is_empty() {
+            let (_, head) = self.head(&run, deadline).await?;
+            run.start = head.end;
+            runs.push(head);
+        }
+        Ok(runs)
+    }
+
+    /// Returns the upper bound of the commit timestamp, which a prewrite sends as `max_commit_ts`.
+    ///
+    /// If the prewrite also validates serializable reads (`has_reads`), the bound is at most a few seconds ahead. Even
+    /// if the response is lost, the client then knows by when the transaction must have committed, if at all.
+    fn bound(&self, has_reads: bool) -> Option<Timestamp> {
+        let horizon = has_reads.then(|| commit_horizon(self.job.floor));
+        self.job.max_commit_ts.iter().map(CommitBound::now).chain(horizon).min()
+    }
+
+    async fn prewrite(
+        &self,
+        id: SendId,
+        run: MutationRange,
+        (protocol, validated): (Protocol, Option<Timestamp>),
+        patience: Duration,
+        deadline: Deadline,
+    ) -> Result<Event, Error> {
+        let (route, head) = self.head(&run, deadline).await?;
+        if head != run {
+            return Ok(Event::Split(id, self.cut(run, deadline).await?));
+        }
+        let reads = match protocol == Protocol::OnePc && validated.is_none() {
+            true => self.job.reads.spans.as_slice(),
+            false => &[],
+        };
+        if !reads.iter().all(|span| route.region.range.covers(span)) {
+            return Ok(Event::ReadsElsewhere(id));
+        }
+        let asynchronous = protocol == Protocol::Async;
+        let lists_others = asynchronous && run.start == 0;
+        let secondaries =
+            if lists_others { self.keys[1..].iter().map(|m| m.key.clone()).collect() } else { Vec::new() };
+        let request = PrewriteRequest {
+            mutations: self.keys[run].to_vec(),
+            primary: self.primary().clone(),
+            start_ts: self.job.start_ts.0,
+            ttl_ms: self.job.ttl.as_millis() as u64,
+            min_commit_ts: validated.map_or(self.job.floor, |_| self.job.reads.newest).0,
+            max_commit_ts: self.bound(!reads.is_empty()).map_or(0, |bound| bound.0),
+            try_one_pc: protocol == Protocol::OnePc,
+            txn_size: self.keys.len() as u64,
+            async_commit: asynchronous,
+            secondaries,
+            reads: reads.iter().map(Into::into).collect(),
+            snapshot_ts: self.job.reads.snapshot.0,
+            validated_ts: validated.map_or(0, |ts| ts.0),
+            only_above_floor: self.job.only_above_floor,
+            leader_takes_floor: self.job.leader_takes_floor,
+            newest_reads: self.job.known.get(&route.store).copied(),
+            ..PrewriteRequest::default()
+        };
+        let attempt = self.job.client.attempt(&route, Body::Prewrite(request), patience, deadline).await;
+        let reply = match self.unanswered(id, attempt)? {
+            Ok(reply) => reply,
+            Err(event) => return Ok(event),
+        };
+        let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
+            return Err(wrong_answer("prewrite"));
+        };
+        if response.one_pc_commit_ts != 0 {
+            return Ok(Event::IsCommitted(id, Timestamp(response.one_pc_commit_ts)));
+        }
+        match response.errors.into_iter().next().map(KeyErrorClass::from) {
+            None if asynchronous && response.undecided && !self.job.client.has(Planted::FallbackLockAsAsync) => {
+                Ok(Event::Undecided(id))
+            }
+            None => Ok(Event::Prewritten(id, Timestamp(response.min_commit_ts))),
+            Some(KeyErrorClass::Locked(lock)) => Ok(Event::Locked(id, lock)),
+            Some(KeyErrorClass::Error(Error::ReadConflict { .. } | Error::Fenced)) if !reads.is_empty() => {
+                self.is_declined.store(true, Ordering::Relaxed);
+                Ok(Event::ReadsElsewhere(id))
+            }
+            // Another transaction holds the row lock: this transaction never took it, or has lost it. Report a
+            // conflict.
+            Some(KeyErrorClass::Error(Error::RowLocked { key })) => Err(Error::Conflict { key }),
+            Some(refusal) => Err(unexpected(refusal)),
+        }
+    }
+
+    async fn commit_primary(
+        &self,
+        id: SendId,
+        run: MutationRange,
+        commit_ts: Timestamp,
+        patience: Duration,
+        deadline: Deadline,
+    ) -> Result<Event, Error> {
+        let (route, head) = self.head(&run, deadline).await?;
+        if head != run {
+            return Ok(Event::Split(id, self.cut(run, deadline).await?));
+        }
+        let body = self.commit_body(&run, commit_ts);
+        let attempt = self.job.client.attempt(&route, body, patience, deadline).await;
+        let reply = match self.unanswered(id, attempt)? {
+            Ok(reply) => reply,
+            Err(event) => return Ok(event),
+        };
+        match commit_refusal(reply)? {
+            None => Ok(Event::Committed(id)),
+            Some(KeyErrorClass::CommitTsTooLow(_)) => Ok(Event::CommitTsTooLow(id)),
+            Some(KeyErrorClass::TxnNotFound) => Err(Error::Aborted),
+            Some(refusal) => Err(unexpected(refusal)),
+        }
+    }
+
+    fn commit_body(&self, run: &MutationRange, commit_ts: Timestamp) -> Body {
+        Body::Commit(CommitRequest {
+            keys: self.keys[run.clone()].iter().map(|m| m.key.clone()).collect(),
+            start_ts: self.job.start_ts.0,
+            commit_ts: commit_ts.0,
+            primary: self.primary().clone(),
+        })
+    }
+
+    /// Returns the store's reply to the request `id`. If there was no reply, returns an `Event` that makes the commit
+    /// retry the request. Fails if a retry cannot help.
+    fn unanswered(&self, id: SendId, attempt: Attempt) -> Result<Result<Reply, Event>, Error> {
+        match attempt {
+            Attempt::Answer(reply) => Ok(Ok(reply)),
+            Attempt::Again { pause, why } => {
+                tracing::debug!(start_ts = %self.job.start_ts, why, "request of a commit is routed again");
+                Ok(Err(Event::Again(id, pause.unwrap_or_default())))
+            }
+            Attempt::Lost(why) if self.job.client.inner.config.plant.has(Planted::LostIsRefused) => {
+                Err(Error::Unavailable(why))
+            }
+            Attempt::Lost(why) => {
+                tracing::debug!(start_ts = %self.job.start_ts, why, "request of a commit is repeated");
+                Ok(Err(Event::Lost(id)))
+            }
+            Attempt::Failed(error) => Err(error),
+        }
+    }
+
+    async fn ask_primary(&self, deadline: Deadline) -> Event {
+        match self.roll_back_run(&(0..1), deadline).await {
+            Ok(committed) => Event::Outcome(committed),
+            Err(error) => {
+                tracing::debug!(start_ts = %self.job.start_ts, %error, "the primary does not tell the outcome");
+                Event::NoOutcome(Duration::ZERO)
+            }
+        }
+    }
+
+    /// Rolls back keys of one region. Returns their commit timestamp if they turn out to be committed.
+    async fn roll_back_run(&self, run: &MutationRange, deadline: Deadline) -> Result<Option<Timestamp>, Error> {
+        let keys: Vec<Bytes> = self.keys[run.clone()].iter().map(|m| m.key.clone()).collect();
+        let request = || Body::Rollback(RollbackRequest { keys: keys.clone(), start_ts: self.job.start_ts.0 });
+        let (_, reply) = self.job.client.call(&keys[0], deadline, request).await?;
+        let Some(kv_response::Body::Rollback(response)) = reply.response.body else {
+            return Err(wrong_answer("rollback"));
+        };
+        if response.committed_ts != 0 {
+            return Ok(Some(Timestamp(response.committed_ts)));
+        }
+        response.error.map_or(Ok(None), |error| Err(unexpected(KeyErrorClass::from(error))))
+    }
+
+    /// Spawns the cleanup that follows a known outcome, as bulk work if the transaction is large.
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        let spawn = &self.job.client.inner.spawn;
+        if self.keys.len() >= MANY_KEYS { spawn.spawn_bulk(task) } else { spawn.spawn(task) }
+    }
+
+    fn roll_back(self: &Arc<Self>, runs: Vec<MutationRange>) {
+        let job = self.clone();
+        let task = async move {
+            let deadline = job.job.client.deadline();
+            for run in runs {
+                if let Err(error) = job.roll_back_all(run, deadline).await {
+                    // A transaction that runs into the remaining locks will roll them back once their TTL has expired.
+                    tracing::info!(start_ts = %job.job.start_ts, %error, "locks are left for their TTL");
+                    return;
+                }
+            }
+        };
+        self.spawn(task.boxed());
+    }
+
+    async fn roll_back_all(&self, run: MutationRange, deadline: Deadline) -> Result<(), Error> {
+        for part in self.cut(run, deadline).await? {
+            self.roll_back_run(&part, deadline).await?;
+        }
+        Ok(())
+    }
+
+    fn commit_rest(self: &Arc<Self>, runs: Vec<MutationRange>, commit_ts: Timestamp) {
+        if self.job.client.inner.config.plant.has(Planted::DropSecondaryCommit) {
+            return self.roll_back(runs);
+        }
+        let job = self.clone();
+        let task = async move {
+            if let Err(error) = job.commit_runs(runs, commit_ts).await {
+                // A transaction that runs into the remaining locks will see that the primary is committed, and commit
+                // them.
+                tracing::info!(start_ts = %job.job.start_ts, %error, "locks are left to be resolved");
+            }
+        };
+        self.spawn(task.boxed());
+    }
+
+    async fn commit_runs(&self, runs: Vec<MutationRange>, commit_ts: Timestamp) -> Result<(), Error> {
+        let deadline = self.job.client.deadline();
+        let mut parts = Vec::with_capacity(runs.len());
+        for run in runs {
+            parts.extend(self.cut(run, deadline).await?);
+        }
+        let commits = parts.into_iter().map(|part| self.commit_all(part, commit_ts, deadline));
+        let mut commits = stream::iter(commits).buffer_unordered(self.parallel());
+        while let Some(done) = next(&mut commits).await {
+            done?;
+        }
+        Ok(())
+    }
+
+    /// Commits the secondary keys in `run`, after the transaction's outcome is decided.
+    async fn commit_all(&self, mut run: MutationRange, commit_ts: Timestamp, deadline: Deadline) -> Result<(), Error> {
+        let mut backoff = Backoff::ROUTING;
+        while !run.is_empty() {
+            let (route, head) = self.head(&run, deadline).await?;
+            let body = self.commit_body(&head, commit_ts);
+            let attempt = self.job.client.attempt(&route, body, backoff.patience(), deadline).await;
+            let Some(reply) = self.job.client.settle(attempt, &mut backoff, deadline).await? else { continue };
+            if let Some(refusal) = commit_refusal(reply)? {
+                return Err(unexpected(refusal));
+            }
+            run.start = head.end;
+        }
+        Ok(())
+    }
+
+    /// Sleeps for a third of the lock TTL, then extends the TTL of the primary lock.
+    async fn heartbeat(self: Arc<Self>, deadline: Deadline) -> Option<Event> {
+        let client = &self.job.client;
+        let lock_ttl = client.inner.config.lock_ttl;
+        client.inner.clock.sleep(lock_ttl / 3).await;
+        if let Ok(now) = client.timestamp().await {
+            let age_ms = now.physical_ms().saturating_sub(self.job.start_ts.physical_ms());
+            let request = || {
+                Body::HeartbeatTxn(HeartbeatTxnRequest {
+                    primary: self.primary().clone(),
+                    start_ts: self.job.start_ts.0,
+                    ttl_ms: age_ms + client.inner.config.lock_ttl_for(self.keys.len()).as_millis() as u64,
+                })
+            };
+            if let Err(error) = client.call(self.primary(), deadline, request).await {
+                tracing::debug!(start_ts = %self.job.start_ts, %error, "heartbeat of a transaction failed");
+            }
+        }
+        None
+    }
+}
+
+fn commit_refusal(reply: Reply) -> Result<Option<KeyErrorClass>, Error> {
+    match reply.response.body {
+        Some(kv_response::Body::Commit(response)) => Ok(response.error.map(KeyErrorClass::from)),
+        _ => Err(wrong_answer("commit")),
+    }
+}

@@ -1,0 +1,101 @@
+//! Speculative reads, which let a single-row write reach a remote leader in one round trip instead of two.
+//!
+//! ```text
+//!   with a lock     lock and read ──► leader      compute      commit ──► leader
+//!   speculative     read ──► own follower         compute      commit, if that version is still the newest ──► leader
+//! ```
+//!
+//! A follower may lag, so a result computed from its version is only valid once the commit has succeeded. After any
+//! failure the caller starts again with a lock. A row whose speculation failed is probably hot, so it is not read
+//! speculatively for a while.
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use proto::{
+    Timestamp,
+    wire::{GetRequest, Mutation, kv_request::Body, kv_response},
+};
+use raftstore::Instant;
+
+use crate::{Error, client::Txn, latch};
+
+/// The number of slots that keys are hashed into. A power of two.
+const SLOTS: usize = 1024;
+/// After a write based on a follower read has failed, its row is read at the leader, under a lock, for this long.
+const BACKOFF: Duration = Duration::from_secs(1);
+
+/// The rows that must be read at the leader for a while, because a write based on a follower read has failed. Keys are
+/// hashed into slots. Each slot holds the time at which this restriction ends, in milliseconds.
+pub(in crate::client) struct HotRows(Box<[AtomicU64]>);
+
+impl Default for HotRows {
+    fn default() -> Self {
+        HotRows((0..SLOTS).map(|_| AtomicU64::new(0)).collect())
+    }
+}
+
+impl HotRows {
+    fn slot(&self, key: &[u8]) -> &AtomicU64 {
+        &self.0[latch::hash(key) as usize & (SLOTS - 1)]
+    }
+
+    fn contains(&self, key: &[u8], now: Instant) -> bool {
+        u128::from(self.slot(key).load(Ordering::Relaxed)) > now.0.as_millis()
+    }
+
+    pub(in crate::client) fn insert(&self, key: &[u8], now: Instant) {
+        self.slot(key).store((now.0 + BACKOFF).as_millis() as u64, Ordering::Relaxed);
+    }
+}
+
+/// The version of a row that a transaction has read from a follower.
+#[derive(Clone, Debug)]
+pub(crate) struct SpeculativeRead {
+    pub(in crate::client) key: Bytes,
+    pub(in crate::client) commit_ts: Timestamp,
+}
+
+impl SpeculativeRead {
+    /// Tells the leader to accept the write of this row only if the version that was read is still the newest. Fails
+    /// with a conflict if the sorted `mutations` have no write of the row, because the read would then go unchecked.
+    pub(in crate::client) fn attach(&self, mutations: &mut [Mutation]) -> Result<(), Error> {
+        let at = mutations.binary_search_by(|write| write.key.cmp(&self.key));
+        let write = &mut mutations[at.map_err(|_| Error::Conflict { key: self.key.clone() })?];
+        (write.seen_ts, write.is_speculative) = (self.commit_ts.0, true);
+        Ok(())
+    }
+}
+
+impl Txn {
+    /// Reads a row from this node's follower replica, instead of locking and reading it at a remote leader. This saves
+    /// a round trip, but the value may be stale. The caller must then write the row and commit. The commit fails with
+    /// [`Error::Conflict`] if the value was stale or another transaction has locked the row.
+    ///
+    /// Returns `None` if the caller has to lock the row at the leader instead.
+    pub async fn get_speculative(&self, key: &Bytes) -> Option<Bytes> {
+        let client = self.asking();
+        let route = client.inner.regions.read().locate(key).filter(|route| route.known_leader)?;
+        if client.inner.hot_rows.contains(key, client.inner.clock.now()) {
+            return None;
+        }
+        let request = Body::Get(GetRequest { keys: vec![key.clone()], ..GetRequest::default() });
+        let reply = client.ask_own(&route, request, client.deadline()).await?;
+        let Some(kv_response::Body::Get(mut response)) = reply.response.body else { return None };
+        let (pair, mut state) = (response.pairs.pop()?, self.state().ok()?);
+        if state.speculative.is_some() || state.reads.is_some() || !state.locks.is_empty() || state.spilled.is_some() {
+            return None;
+        }
+        state.speculative = Some(SpeculativeRead { key: key.clone(), commit_ts: Timestamp(response.commit_ts) });
+        Some(pair.value)
+    }
+
+    /// Returns whether the transaction has read a row from a follower, with [`Txn::get_speculative`]. If so, its errors
+    /// may be due to a stale value.
+    pub fn is_speculative(&self) -> bool {
+        self.inner.state.lock().speculative.is_some()
+    }
+}

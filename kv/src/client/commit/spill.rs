@@ -1,0 +1,679 @@
+//! Spilling: a transaction too large for the client's memory writes parts of its buffer to the stores as locks, and
+//! continues.
+//!
+//! ```text
+//!   buffer ── make_room ──► leaving ── prewrites, numbered ──► locks, with values and generations
+//!      ▲                       │  read here until all are written   │ read at the stores, by their owner alone
+//!      └── writes continue     │                                    │ ROLLBACK TO: by range, back to a generation
+//!                              ▼                                    ▼ COMMIT: the last part, then the primary decides;
+//!                  in-memory row locks are released                   the rest by range, in the background
+//! ```
+//!
+//! The first key of the first part is the primary. Its lock is written before any other, and is kept alive by
+//! heartbeats. For the other keys, the client only remembers one range for each index that was written.
+//!
+//! A part with many keys is sent by a background task while the buffer fills again, as in TiDB's pipelined DML. The
+//! transaction collects that task's result before it sends the next part, or when it ends. Until then, the part stays
+//! readable in memory and its row locks stay held.
+//!
+//! Each write carries a *generation*, a counter like PostgreSQL's command id. A statement ([`Txn::as_statement`]) sees
+//! only the generations from before its start, both in memory and in the stores.
+//!
+//! Readers do not wait for spilled locks: they push the transaction's commit timestamp above their snapshot
+//! ([`crate::client::locks::resolver`]).
+//!
+//! However the transaction ends, its outcome is fixed at the primary before the other locks are resolved.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+};
+
+use bytes::Bytes;
+use futures::{
+    FutureExt, StreamExt, TryStreamExt,
+    channel::oneshot,
+    future::{BoxFuture, Either, select},
+    stream,
+};
+use parking_lot::Mutex;
+use proto::{
+    KeyRange, Timestamp, keyspace,
+    wire::{
+        DropGenerationsRequest, HeartbeatTxnRequest, KeyError, Mutation, OwnWrites, PrewriteRequest, ResolveRequest,
+        RollbackRequest, kv_request::Body, kv_response,
+    },
+};
+
+use super::{CommitJob, MAX_PARALLEL_FULL, MAX_REQUEST_BYTES, MAX_REQUEST_KEYS, Reads};
+use crate::{
+    Error, Reply,
+    client::{
+        Client, CommitOptions,
+        backoff::{Backoff, MANY_KEYS, patience_for},
+        buffer::{self, Buffer, BufferLookup},
+        commit,
+        locks::{held_locks::LockToVerify, resolver::LockWait},
+        read::{follower_read::ReadSource, unexpected, wrong_answer},
+        serializable::{read_set::span_of, tracked_reads::TrackedReads},
+        txn::{Inner, Txn},
+        undo_marks::UndoMark,
+    },
+    error::KeyErrorClass,
+    planted::Planted,
+};
+
+/// The state of a large transaction that has spilled: sent buffered writes to the stores as locks before its commit.
+pub(crate) struct SpillState {
+    hold: Arc<SpilledLocksGuard>,
+    /// The sequence number of the last batch of writes sent to the stores. A rollback to a savepoint takes a number
+    /// too.
+    parts: u64,
+    /// The highest generation (write sequence number) that the writes sent to the stores can have.
+    generation: u64,
+    /// The highest commit timestamp among the row versions that the transaction has locked and then written to the
+    /// stores. It must commit above this timestamp.
+    newest: Timestamp,
+    /// The batch of writes that is being sent to the stores.
+    leaving: Option<Arc<SpillBatch>>,
+    /// Receives the result of the background task that sends the batch `leaving`. Dropping the receiver stops the task.
+    flush: Option<oneshot::Receiver<Result<(), Error>>>,
+}
+
+/// One batch ("part") of spilled writes. It is resent unchanged until all its locks are written.
+struct SpillBatch {
+    number: u64,
+    buffer: Buffer,
+    mutations: Vec<Mutation>,
+    /// The keys of this batch that have in-memory row locks. Those are released once the batch is written.
+    locked: Vec<Bytes>,
+    /// The row locks that must stay held until this batch is written. They are verified afterwards.
+    guarded: Vec<LockToVerify>,
+    marks: Vec<u64>,
+}
+
+/// A batch of writes to send to the stores, with the guard that owns the transaction's locks there.
+type InFlightSpill = (Arc<SpillBatch>, Arc<SpilledLocksGuard>);
+
+/// Owns the locks that a large transaction has written to the stores before its commit. If it is dropped before the
+/// commit has succeeded, a background task determines the outcome and commits or rolls back the locks.
+struct SpilledLocksGuard {
+    client: Client,
+    start_ts: Timestamp,
+    begun: raftstore::Instant,
+    /// The total number of keys that the transaction has spilled to the stores.
+    writes: AtomicUsize,
+    primary: Bytes,
+    /// The lowest and the highest key sent to the stores for each index, by the index's key prefix. The client does not
+    /// remember the single keys, so it commits or rolls back its locks by these ranges.
+    extents: Mutex<BTreeMap<Bytes, (Bytes, Bytes)>>,
+    /// Whether the primary lock has been written.
+    stands: AtomicBool,
+    /// Whether another transaction has removed the primary lock.
+    lost: AtomicBool,
+    settled: AtomicBool,
+}
+
+/// The spilled writes that a scan sees: those that its transaction made before the scan.
+pub(crate) struct SpillReadView {
+    txn: Arc<Inner>,
+    mark: UndoMark,
+}
+
+impl SpillReadView {
+    pub(crate) fn new(txn: Arc<Inner>, mark: UndoMark) -> Self {
+        SpillReadView { txn, mark }
+    }
+
+    pub(crate) fn own(&self) -> Option<OwnWrites> {
+        self.txn.own_writes(self.mark.generation())
+    }
+}
+
+impl SpillState {
+    /// Looks `key` up in the batch of writes that is being sent to the stores. Ignores writes after `generation`.
+    pub(crate) fn own(&self, key: &[u8], generation: u64) -> BufferLookup {
+        self.leaving().map_or(BufferLookup::Unknown, |buffer| buffer.own(key, generation))
+    }
+
+    /// Returns the batch of writes that is being sent to the stores, if there is one.
+    pub(crate) fn leaving(&self) -> Option<&Buffer> {
+        self.leaving.as_ref().map(|part| &part.buffer)
+    }
+
+    /// Returns a counter that grows whenever a batch of writes has reached the stores and is dropped from the client's
+    /// memory.
+    pub(crate) fn parts_left(&self) -> u64 {
+        self.parts - u64::from(self.leaving.is_some())
+    }
+
+    /// Returns whether keys of `range` may have been spilled.
+    pub(crate) fn touches(&self, range: &KeyRange) -> bool {
+        let extents = self.hold.extents.lock();
+        extents.values().any(|(first, last)| *last >= range.start && (range.end.is_empty() || *first < range.end))
+    }
+
+    /// Returns the number of keys spilled to the stores. A key that was in several batches counts once for each.
+    pub(crate) fn writes(&self) -> usize {
+        self.hold.writes.load(Ordering::Relaxed)
+    }
+}
+
+impl Inner {
+    fn own_writes(&self, generation: u64) -> Option<OwnWrites> {
+        let start_ts = self.start_ts.0;
+        self.state.lock().spilled.is_some().then_some(OwnWrites { start_ts, generation })
+    }
+}
+
+impl Txn {
+    /// Returns whether some of the transaction's writes may have been spilled to the stores.
+    pub fn has_spilled(&self) -> bool {
+        self.inner.state.lock().spilled.is_some()
+    }
+
+    /// Returns a counter that grows whenever writes are moved from the client's memory to the stores. If it is
+    /// unchanged between two calls, all writes made in between are still in memory.
+    pub fn spill_count(&self) -> u64 {
+        self.inner.state.lock().spilled.as_ref().map_or(0, SpillState::parts_left)
+    }
+
+    /// Returns whether the transaction may have a spilled lock on one of the sorted `keys`.
+    pub(in crate::client) fn may_have_spilled(&self, keys: &[Bytes]) -> bool {
+        let (Some(spilled), Some(low), Some(high)) = (&self.inner.state.lock().spilled, keys.first(), keys.last())
+        else {
+            return false;
+        };
+        spilled.hold.extents.lock().values().any(|(first, last)| last >= low && first <= high)
+    }
+
+    pub(crate) fn own_writes(&self) -> Option<OwnWrites> {
+        self.inner.own_writes(self.generation())
+    }
+
+    /// Spills the buffered writes to the stores if they exceed the memory limits. Call it regularly during large
+    /// writes. An error ends the transaction.
+    pub async fn make_room(&self) -> Result<(), Error> {
+        let config = &self.inner.client.inner.config;
+        let (full, flushes, lost) = {
+            let state = self.state()?;
+            let lost = state.spilled.as_ref().is_some_and(|spilled| spilled.hold.lost.load(Ordering::SeqCst));
+            (
+                state.buffer.weight() > config.spill_bytes || state.locks.len() > config.spill_rows,
+                state.buffer.len() >= config.flush_keys,
+                lost,
+            )
+        };
+        if lost {
+            self.rollback();
+            return Err(Error::Aborted);
+        }
+        match (full, flushes) {
+            (true, _) => self.spill().await,
+            (false, true) => Box::pin(self.flush()).await,
+            (false, false) => Ok(()),
+        }
+    }
+
+    /// Makes a large transaction verify its row locks whenever it sends writes to the stores before its commit. It
+    /// fails if it has lost the lock of a written row. See [`Txn::guard_rows`].
+    pub fn guard_spills(&self) {
+        self.inner.state.lock().guard_spills = true;
+    }
+
+    /// Frees the client's memory if the transaction has more than `spill_rows` row locks:
+    ///
+    /// - Exclusive locks are written to the stores, like prewrites.
+    /// - Shared locks are merged into compact groups (packs). A serializable transaction skips this step, because it
+    ///   has to record each row that it releases.
+    /// - If too many shared locks remain, they are upgraded to exclusive ones and written to the stores too.
+    ///
+    /// Fails with [`Error::TooLarge`] if that is not enough, because other transactions share the rows.
+    pub(crate) async fn make_room_for_locks(&self) -> Result<(), Error> {
+        let limit = self.inner.client.inner.config.spill_rows;
+        let held = || self.state().map(|state| state.locks.len());
+        if held()? <= limit {
+            return Ok(());
+        }
+        self.spill().await?;
+        if held()? > limit - limit / 8 && !self.is_serializable() {
+            Box::pin(self.pack_shared_locks()).await?;
+        }
+        if held()? > limit - limit / 8 {
+            Box::pin(self.escalate_shared_locks()).await?;
+            self.spill().await?;
+        }
+        match held()? > limit {
+            true => Err(Error::TooLarge(format!("a transaction shares the locks of at most {limit} rows with others"))),
+            false => Ok(()),
+        }
+    }
+
+    /// Sends all buffered writes to the stores, where they are kept as locks until the commit (a spill).
+    pub(crate) fn spill(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let _one = self.inner.spilling.lock().await;
+            while self.advance_parts().await?.is_some() {}
+            Ok(())
+        })
+    }
+
+    /// Starts a background task that sends the buffered writes to the stores, where they are kept as locks.
+    async fn flush(&self) -> Result<(), Error> {
+        let _one = self.inner.spilling.lock().await;
+        let Some((part, hold)) = self.advance_parts().await? else { return Ok(()) };
+        let (mut sender, result) = oneshot::channel();
+        if let Some(spilled) = &mut self.state()?.spilled {
+            spilled.flush = Some(result);
+        }
+        let task = async move {
+            let result = match select(sender.cancellation(), hold.leave(&part).boxed()).await {
+                Either::Left(_) => return,
+                Either::Right((result, _)) => result,
+            };
+            let _ = sender.send(result);
+        };
+        self.inner.client.inner.spawn.spawn_bulk(task.boxed());
+        Ok(())
+    }
+
+    /// Waits until the previous batch of writes has reached the stores, then turns the write buffer into the next
+    /// batch. An error ends the transaction.
+    async fn advance_parts(&self) -> Result<Option<InFlightSpill>, Error> {
+        self.finish_part().await?;
+        let has_covered = self.state()?.buffer.has_covered();
+        self.next_part(match has_covered {
+            true => self.inner.client.timestamp().await.inspect_err(|_| self.rollback())?,
+            false => self.inner.start_ts,
+        })
+    }
+
+    /// Turns the write buffer into the next batch to send to the stores. Returns `None` if the buffer is empty. `now`
+    /// becomes the timestamp of the write conflict check for index entries (`Txn::put_covered`).
+    fn next_part(&self, now: Timestamp) -> Result<Option<InFlightSpill>, Error> {
+        let mut guard = self.state()?;
+        let state = &mut *guard;
+        if state.locks.len() > self.inner.client.inner.config.spill_rows {
+            let rows: Vec<Bytes> = state.locks.exclusive().cloned().collect();
+            rows.into_iter().try_for_each(|key| state.buffer.lock(key))?;
+        }
+        if state.buffer.is_empty() {
+            return Ok(None);
+        }
+        let buffer = state.buffer.split();
+        let mut mutations = buffer.spilled();
+        buffer::cover_up_to(&mut mutations, now);
+        let spilled = match &mut state.spilled {
+            Some(spilled) => spilled,
+            none => none.insert(SpillState::begin(self, &mutations[0].key)),
+        };
+        spilled.hold.reach(&mutations);
+        let (trusting, mut locked, mut guarded) =
+            (self.inner.client.has(Planted::TrustRowLocks), Vec::new(), Vec::new());
+        for Mutation { key, seen_ts, .. } in &mut mutations {
+            let Some(seen) = state.locks.version(key) else { continue };
+            *seen_ts = if trusting { u64::MAX } else { seen.0.max(1) };
+            spilled.newest = spilled.newest.max(seen);
+            locked.push(key.clone());
+            if state.guarded.remove(key) || state.guard_spills {
+                guarded.push(state.locks.proof(key));
+            }
+        }
+        if let Some(reads) = &mut state.reads {
+            let unchanged = |mutation: &&Mutation| mutation.seen_ts <= self.inner.start_ts.0;
+            mutations.iter().filter(unchanged).for_each(|mutation| reads.forget(&mutation.key));
+        }
+        spilled.parts += 1;
+        spilled.generation = buffer.next_generation();
+        spilled.hold.writes.fetch_add(mutations.len(), Ordering::Relaxed);
+        let marks = buffer.marks();
+        let part = Arc::new(SpillBatch { number: spilled.parts, buffer, mutations, locked, guarded, marks });
+        spilled.leaving = Some(part.clone());
+        Ok(Some((part, spilled.hold.clone())))
+    }
+
+    /// Waits until the current batch of writes has reached the stores, and then releases its in-memory row locks. If no
+    /// background task is sending the batch, this call sends it. An error ends the transaction.
+    async fn finish_part(&self) -> Result<(), Error> {
+        let (part, hold, flush) = match &mut self.state()?.spilled {
+            Some(SpillState { hold, leaving: Some(part), flush, .. }) => (part.clone(), hold.clone(), flush.take()),
+            _ => return Ok(()),
+        };
+        let result = match flush {
+            Some(flush) => flush.await.unwrap_or(Err(Error::Aborted)),
+            None => hold.leave(&part).await,
+        };
+        result.inspect_err(|_| self.rollback())?;
+        let released = {
+            let mut state = self.state()?;
+            if let Some(spilled) = &mut state.spilled {
+                spilled.leaving = None;
+            }
+            state.locks.take_all(&part.locked)
+        };
+        self.inner.client.rows_released(self.inner.start_ts, released).await;
+        Ok(())
+    }
+
+    /// Undoes the spilled writes of generations after `keep`, for a rollback to a savepoint.
+    pub(crate) async fn drop_spilled(&self, keep: u64) -> Result<(), Error> {
+        let _one = self.inner.spilling.lock().await;
+        // Finish the spill in progress first, or its writes could arrive after the rollback.
+        self.finish_part().await?;
+        let Some((hold, spill)) = self.drop_part(keep)? else { return Ok(()) };
+        hold.drop_generations(keep, spill).await.inspect_err(|_| self.rollback())
+    }
+
+    /// Prepares the request that rolls the writes at the stores back to a savepoint. `keep` is the sequence number
+    /// (generation) of the last write to keep. Returns the guard of the stored locks and a new request number, or
+    /// `None` if no later write was sent.
+    fn drop_part(&self, keep: u64) -> Result<Option<(Arc<SpilledLocksGuard>, u64)>, Error> {
+        let mut state = self.state()?;
+        let Some(spilled) = state.spilled.as_mut().filter(|spilled| spilled.generation > keep) else { return Ok(None) };
+        if self.inner.client.has(Planted::KeepRolledBackSpill) {
+            return Ok(None);
+        }
+        spilled.parts += 1;
+        Ok(Some((spilled.hold.clone(), spilled.parts)))
+    }
+
+    /// Commits a transaction that has already sent all its writes to the stores as locks. Commits the primary key, and
+    /// leaves the other locks to a background task.
+    pub(crate) fn commit_spilled<'a>(
+        &'a self,
+        spilled: &'a SpillState,
+        proven: Vec<LockToVerify>,
+        mut tracked: Option<Box<TrackedReads>>,
+        options: CommitOptions,
+    ) -> BoxFuture<'a, Result<Timestamp, Error>> {
+        Box::pin(async move {
+            let (hold, floor) = (&spilled.hold, self.inner.client.timestamp().await?);
+            let newest = spilled.newest;
+            if let Some(tracked) = &mut tracked {
+                for (first, last) in hold.extents.lock().values() {
+                    tracked.spilled.add(&KeyRange::new(first.clone(), span_of(last).end));
+                }
+            }
+            let reads = Reads { newest, ..Reads::new(self, tracked, &[], &proven) };
+            let primary = vec![Mutation { key: hold.primary.clone(), ..Mutation::default() }];
+            let job = self.commit_job(primary, proven, reads, floor.max(newest), options);
+            let committed = commit::run(CommitJob { spilled: true, ..job }).await?;
+            hold.settled.store(true, Ordering::SeqCst);
+            hold.clone().resolve_later(committed);
+            Ok(committed)
+        })
+    }
+}
+
+impl SpillState {
+    fn begin(txn: &Txn, primary: &Bytes) -> Self {
+        let (client, start_ts) = (txn.inner.client.clone(), txn.inner.start_ts);
+        let hold = Arc::new(SpilledLocksGuard {
+            client: client.clone(),
+            start_ts,
+            begun: txn.inner.begun,
+            writes: AtomicUsize::new(0),
+            primary: primary.clone(),
+            extents: Mutex::default(),
+            stands: AtomicBool::new(false),
+            lost: AtomicBool::new(false),
+            settled: AtomicBool::new(false),
+        });
+        let weak = Arc::downgrade(&hold);
+        let (clock, pause) = (client.inner.clock.clone(), client.inner.config.lock_ttl / 3);
+        let keep = async move {
+            loop {
+                clock.sleep(pause).await;
+                let Some(hold) = weak.upgrade() else { return };
+                hold.heartbeat().await;
+            }
+        };
+        client.inner.spawn.spawn(keep.boxed());
+        SpillState { hold, parts: 0, generation: 0, newest: Timestamp::ZERO, leaving: None, flush: None }
+    }
+}
+
+impl SpilledLocksGuard {
+    /// Widens the per-index key ranges in `extents`, so that they include the keys of the sorted `mutations`.
+    fn reach(&self, mutations: &[Mutation]) {
+        fn index_of(key: &[u8]) -> &[u8] {
+            &key[..keyspace::split_prefix(key).map_or(0, |(_, _, _, rest)| key.len() - rest.len())]
+        }
+        let mut extents = self.extents.lock();
+        for run in mutations.chunk_by(|a, b| index_of(&a.key) == index_of(&b.key)) {
+            let (low, high) = (&run[0].key, &run[run.len() - 1].key);
+            let (first, last) =
+                extents.entry(low.slice_ref(index_of(low))).or_insert_with(|| (low.clone(), high.clone()));
+            (*first, *last) = (low.min(first).clone(), high.max(last).clone());
+        }
+    }
+
+    /// Returns how long the transaction's stored locks live without a heartbeat, in milliseconds.
+    fn ttl_ms(&self) -> u64 {
+        self.client.inner.config.lock_ttl_for(self.writes.load(Ordering::Relaxed)).as_millis() as u64
+    }
+
+    fn ranges(&self) -> Vec<KeyRange> {
+        let behind = |key: &Bytes| Bytes::from([key, &[0][..]].concat());
+        self.extents.lock().values().map(|(first, last)| KeyRange::new(first.clone(), behind(last))).collect()
+    }
+
+    /// Prewrites a batch of a large transaction's writes at the stores. Returns once all its locks are written.
+    async fn leave(&self, part: &SpillBatch) -> Result<(), Error> {
+        if part.number == 1 {
+            // Write the primary lock first, because the other locks are resolved through it.
+            let at = part.mutations.binary_search_by(|mutation| mutation.key.cmp(&self.primary)).unwrap_or(0);
+            self.prewrite(part, &part.mutations[at..=at]).await?;
+        }
+        let all: Vec<BoxFuture<'_, Result<(), Error>>> =
+            cut(&part.mutations).into_iter().map(|group| self.prewrite(part, group).boxed()).collect();
+        stream::iter(all).buffer_unordered(MAX_PARALLEL_FULL).try_collect::<()>().await?;
+        self.stands.store(true, Ordering::SeqCst);
+        if part.guarded.is_empty() {
+            return Ok(());
+        }
+        self.client.check_rows(self.start_ts, part.guarded.clone(), self.client.deadline()).await
+    }
+
+    /// Prewrites `mutations`, a sorted slice of the batch `part`, with one request for each region.
+    async fn prewrite(&self, part: &SpillBatch, mut mutations: &[Mutation]) -> Result<(), Error> {
+        let client = &self.client;
+        let (mut backoff, mut wait) = (Backoff::ROUTING, LockWait::writing_range());
+        let mut deadline = client.deadline();
+        while let Some(first) = mutations.first() {
+            let route = client.locate(&first.key, deadline).await?;
+            let inside = mutations.partition_point(|mutation| route.region.range.contains(&mutation.key)).max(1);
+            let request = PrewriteRequest {
+                mutations: mutations[..inside].to_vec(),
+                primary: self.primary.clone(),
+                start_ts: self.start_ts.0,
+                ttl_ms: client.inner.clock.now().since(self.begun).as_millis() as u64 + self.ttl_ms(),
+                spill: part.number,
+                marks: part.marks.clone(),
+                accepts_partial: true,
+                ..PrewriteRequest::default()
+            };
+            let attempt = client
+                .attempt(&route, Body::Prewrite(request), patience_for(inside, backoff.patience()), deadline)
+                .await;
+            if inside >= MANY_KEYS {
+                deadline = client.renewed(deadline, &attempt, &backoff);
+            }
+            let Some(reply) = client.settle(attempt, &mut backoff, deadline).await? else { continue };
+            let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
+                return Err(wrong_answer("prewrite"));
+            };
+            match response.errors.into_iter().next().map(KeyErrorClass::from) {
+                None => {
+                    mutations = &mutations[inside.saturating_sub(response.unwritten as usize)..];
+                    (backoff, deadline) = (Backoff::ROUTING, client.deadline());
+                }
+                Some(KeyErrorClass::Locked(lock)) => client.clear_lock(&lock, &mut wait, deadline).await?,
+                // Another transaction holds the row lock: this transaction never took it, or has lost it. Report a
+                // conflict.
+                Some(KeyErrorClass::Error(Error::RowLocked { key })) => return Err(Error::Conflict { key }),
+                Some(refusal) => return Err(unexpected(refusal)),
+            }
+        }
+        Ok(())
+    }
+
+    async fn drop_generations(&self, keep: u64, spill: u64) -> Result<(), Error> {
+        let request = |range| {
+            let (start_ts, range) = (self.start_ts.0, Some(range));
+            Body::DropGenerations(DropGenerationsRequest { start_ts, keep, spill, range })
+        };
+        self.by_range(request, |reply| match reply.response.body {
+            Some(kv_response::Body::DropGenerations(answer)) => Ok((answer.error, answer.resume_key)),
+            _ => Err(wrong_answer("dropping of generations")),
+        })
+        .await
+    }
+
+    /// Commits all spilled locks of the transaction at `commit_ts`, or rolls them back if `commit_ts` is zero.
+    async fn resolve(&self, commit_ts: Timestamp) -> Result<(), Error> {
+        let request = |range| {
+            let (start_ts, commit_ts, range) = (self.start_ts.0, commit_ts.0, Some(range));
+            Body::Resolve(ResolveRequest { start_ts, commit_ts, range, ..ResolveRequest::default() })
+        };
+        self.by_range(request, |reply| match reply.response.body {
+            Some(kv_response::Body::Resolve(answer)) => Ok((answer.error, answer.resume_key)),
+            _ => Err(wrong_answer("resolve")),
+        })
+        .await
+    }
+
+    /// Sends `request` for each key range in which the transaction has stored locks. Repeats it, region by region,
+    /// until the whole range is processed. `answer` extracts a reply's error and the key to resume at.
+    async fn by_range(
+        &self,
+        request: impl Fn(proto::wire::KeyRange) -> Body,
+        answer: impl Fn(Reply) -> Result<(Option<KeyError>, Bytes), Error>,
+    ) -> Result<(), Error> {
+        for mut rest in self.ranges() {
+            loop {
+                let deadline = self.client.deadline();
+                let body = |part: KeyRange| request((&part).into());
+                let (part, reply) = self.client.call_clipped(&rest, false, ReadSource::Leader, deadline, body).await?;
+                let (error, resume) = answer(reply)?;
+                if let Some(error) = error {
+                    return Err(unexpected(KeyErrorClass::from(error)));
+                }
+                let next = if resume.is_empty() { part.end } else { resume };
+                if next.is_empty() || next >= rest.end {
+                    break;
+                }
+                rest.start = next;
+            }
+        }
+        Ok(())
+    }
+
+    fn resolve_later(self: Arc<Self>, commit_ts: Timestamp) {
+        let spawn = self.client.inner.spawn.clone();
+        let task = async move {
+            if let Err(error) = self.resolve(commit_ts).await {
+                // A transaction that runs into the remaining locks will check the primary, and resolve them.
+                tracing::info!(start_ts = %self.start_ts, %error, "locks are left to be resolved");
+            }
+        };
+        spawn.spawn_bulk(task.boxed());
+    }
+
+    /// Extends the TTL of the primary lock. If another transaction has removed that lock, records this in `self.lost`.
+    async fn heartbeat(&self) {
+        let (client, stood) = (&self.client, self.stands.load(Ordering::SeqCst));
+        let Ok(now) = client.timestamp().await else { return };
+        let age_ms = now.physical_ms().saturating_sub(self.start_ts.physical_ms());
+        let request = || {
+            Body::HeartbeatTxn(HeartbeatTxnRequest {
+                primary: self.primary.clone(),
+                start_ts: self.start_ts.0,
+                ttl_ms: age_ms + self.ttl_ms(),
+            })
+        };
+        match client.call(&self.primary, client.deadline(), request).await {
+            Ok((_, reply)) => match reply.response.body {
+                // The primary lock is missing. If it had been written before this heartbeat began (`stood`), another
+                // transaction has rolled it back. Otherwise its prewrite may still be in flight.
+                Some(kv_response::Body::HeartbeatTxn(answer)) if answer.error.is_some() => {
+                    self.lost.fetch_or(stood, Ordering::SeqCst);
+                }
+                _ => {}
+            },
+            Err(error) => {
+                tracing::debug!(start_ts = %self.start_ts, %error, "heartbeat of a transaction failed");
+            }
+        }
+    }
+
+    /// Tries to roll back the primary key. Returns the commit timestamp if the transaction has already committed, and
+    /// zero if it is rolled back.
+    async fn end(&self) -> Result<Timestamp, Error> {
+        let request =
+            || Body::Rollback(RollbackRequest { keys: vec![self.primary.clone()], start_ts: self.start_ts.0 });
+        let (_, reply) = self.client.call(&self.primary, self.client.deadline(), request).await?;
+        let Some(kv_response::Body::Rollback(response)) = reply.response.body else {
+            return Err(wrong_answer("rollback"));
+        };
+        match response.error {
+            Some(error) => Err(unexpected(KeyErrorClass::from(error))),
+            None => Ok(Timestamp(response.committed_ts)),
+        }
+    }
+}
+
+impl Drop for SpilledLocksGuard {
+    fn drop(&mut self) {
+        if self.settled.load(Ordering::SeqCst) {
+            return;
+        }
+        let rest = SpilledLocksGuard {
+            client: self.client.clone(),
+            start_ts: self.start_ts,
+            begun: self.begun,
+            writes: AtomicUsize::new(0),
+            primary: self.primary.clone(),
+            extents: Mutex::new(std::mem::take(&mut self.extents.lock())),
+            stands: AtomicBool::new(false),
+            lost: AtomicBool::new(true),
+            settled: AtomicBool::new(true),
+        };
+        let spawn = self.client.inner.spawn.clone();
+        let task = async move {
+            let ended = match rest.end().await {
+                Ok(outcome) => rest.resolve(outcome).await,
+                Err(error) => Err(error),
+            };
+            if let Err(error) = ended {
+                // A transaction that runs into the remaining locks will resolve them, at the latest after the primary's
+                // TTL.
+                tracing::info!(start_ts = %rest.start_ts, %error, "locks are left for their TTL");
+            }
+        };
+        spawn.spawn_bulk(task.boxed());
+    }
+}
+
+/// Splits mutations into groups that each fit into one request, ignoring region boundaries.
+fn cut(mutations: &[Mutation]) -> Vec<&[Mutation]> {
+    let size = |mutation: &Mutation| {
+        let earlier: usize = mutation.earlier.iter().map(|earlier| earlier.value.len()).sum();
+        mutation.key.len() + mutation.value.len() + mutation.history.len() + earlier
+    };
+    let (mut groups, mut start, mut bytes) = (Vec::new(), 0, 0);
+    for (at, mutation) in mutations.iter().enumerate() {
+        bytes += size(mutation);
+        if at > start && (bytes > MAX_REQUEST_BYTES || at - start >= MAX_REQUEST_KEYS) {
+            groups.push(&mutations[start..at]);
+            (start, bytes) = (at, size(mutation));
+        }
+    }
+    if start < mutations.len() {
+        groups.push(&mutations[start..]);
+    }
+    groups
+}

@@ -1,0 +1,89 @@
+//! Sends keep-alives for the row locks of this client's open transactions. One background task serves all of them.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use futures::FutureExt;
+use parking_lot::Mutex;
+use proto::{
+    StoreId, Timestamp,
+    wire::{RowLocksAction, RowLocksRequest},
+};
+
+use crate::client::{Client, txn};
+
+/// Maximum number of transactions in one keep-alive message.
+const MAX_OWNERS: usize = 10_000;
+
+/// The state of the keep-alive task: the client's transactions that hold row locks, and whether the task is running.
+#[derive(Default)]
+pub(crate) struct LockHeartbeat {
+    owners: Mutex<BTreeMap<Timestamp, Weak<txn::Inner>>>,
+    running: AtomicBool,
+}
+
+impl Client {
+    /// Starts to send keep-alives for a transaction's row locks.
+    pub(crate) fn keep_rows(&self, start_ts: Timestamp, txn: Weak<txn::Inner>) {
+        let lock_heartbeat = &self.inner.lock_heartbeat;
+        lock_heartbeat.owners.lock().insert(start_ts, txn);
+        if lock_heartbeat.running.swap(true, Ordering::SeqCst) {
+            return;
+        }
+        let inner = std::sync::Arc::downgrade(&self.inner);
+        let (clock, pause) = (self.inner.clock.clone(), self.inner.config.lock_ttl / 3);
+        let keep = async move {
+            loop {
+                clock.sleep(pause).await;
+                let Some(inner) = inner.upgrade() else { return };
+                let client = Client { inner, trips: None };
+                if !client.keep_all() {
+                    return;
+                }
+            }
+        };
+        self.inner.spawn.spawn(keep.boxed());
+    }
+
+    /// Stops the keep-alives for a transaction that no longer has row locks.
+    pub(crate) fn stop_keeping(&self, start_ts: Timestamp) {
+        self.inner.lock_heartbeat.owners.lock().remove(&start_ts);
+    }
+
+    /// Sends keep-alives to all stores that hold row locks of this client. Returns `false` if no transaction is left.
+    fn keep_all(&self) -> bool {
+        let mut stores: BTreeMap<(StoreId, u64), Vec<u64>> = BTreeMap::new();
+        {
+            let mut owners = self.inner.lock_heartbeat.owners.lock();
+            owners.retain(|start_ts, txn| {
+                let Some(txn) = txn.upgrade() else { return false };
+                let ttl_ms = txn.lock_ttl().as_millis() as u64;
+                txn.lock_stores()
+                    .into_iter()
+                    .for_each(|store| stores.entry((store, ttl_ms)).or_default().push(start_ts.0));
+                true
+            });
+            if owners.is_empty() {
+                self.inner.lock_heartbeat.running.store(false, Ordering::SeqCst);
+                return false;
+            }
+        }
+        for ((store, ttl_ms), owners) in stores {
+            for owners in owners.chunks(MAX_OWNERS) {
+                let request = RowLocksRequest {
+                    action: RowLocksAction::Keep as i32,
+                    ttl_ms,
+                    transactions: owners.to_vec(),
+                    ..RowLocksRequest::default()
+                };
+                self.tell(store, request);
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,85 @@
+//! Merges a transaction's shared row locks into *packs* at the stores when the client has too many in memory. The
+//! client then tracks only one lock for each pack, called its anchor.
+
+use bytes::Bytes;
+use proto::{
+    KeyRange, Timestamp,
+    wire::{RowLockMode, RowLocksAction, RowLocksRequest, kv_request::Body, kv_response},
+};
+
+use super::held_locks::LockToVerify;
+use crate::{
+    Error, Reply,
+    client::{
+        Client, Txn,
+        read::{follower_read::ReadSource, wrong_answer},
+        route::Deadline,
+    },
+};
+
+/// Maximum bytes of the keys whose shared row locks are merged into one lock (a pack). They are sent in one message.
+const PACK_BYTES: usize = 1 << 20;
+
+fn is_held(reply: Reply) -> Result<bool, Error> {
+    match reply.response.body {
+        Some(kv_response::Body::RowLocks(answer)) => Ok(answer.held),
+        _ => Err(wrong_answer("pack of row locks")),
+    }
+}
+
+impl Txn {
+    /// Merges the transaction's shared row locks into compact groups (packs), to save the client's memory. A group
+    /// stays unmerged if its store has lost one of the locks, or has no memory for another pack.
+    pub(in crate::client) async fn pack_shared_locks(&self) -> Result<(), Error> {
+        let (client, groups) = (self.client(), self.state()?.locks.shared());
+        for (mode, place, keys) in groups {
+            if let (RowLockMode::Share, Some(reads)) = (mode, &self.state()?.reads) {
+                reads.add_locked(keys.iter());
+            }
+            let count = PACK_BYTES.div_ceil(1 + keys.iter().map(Bytes::len).max().unwrap_or(0));
+            for keys in keys.chunks(count).filter(|keys| keys.len() > 1) {
+                let anchor = self.state()?.locks.ask_anchor(&keys[0], self.start_ts());
+                let request = || {
+                    Body::RowLocks(RowLocksRequest {
+                        start_ts: self.start_ts().0,
+                        action: RowLocksAction::Pack as i32,
+                        keys: std::iter::once(&anchor).chain(keys).cloned().collect(),
+                        mode: mode as i32,
+                        granted: Some(place.into()),
+                        ..RowLocksRequest::default()
+                    })
+                };
+                match is_held(client.call(&anchor, client.deadline(), request).await?.1)? {
+                    true => self.state()?.locks.packed(anchor, keys, place),
+                    false => self.state()?.locks.forget(&anchor),
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Client {
+    /// Checks that a pack (many shared row locks held as one) is still valid in every region that its key range spans.
+    /// Fails with [`Error::Conflict`] if one of those regions has had another leader since the locks were granted.
+    pub(in crate::client) async fn check_pack(
+        &self,
+        start_ts: Timestamp,
+        anchor: &LockToVerify,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        let Some(mut rest) = anchor.pack.as_deref().cloned() else { return Ok(()) };
+        let request = |_: KeyRange| {
+            let (action, granted) = (RowLocksAction::Check as i32, anchor.place.map(Into::into));
+            Body::RowLocks(RowLocksRequest { start_ts: start_ts.0, action, granted, ..RowLocksRequest::default() })
+        };
+        loop {
+            let (part, reply) = self.call_clipped(&rest, false, ReadSource::Leader, deadline, request).await?;
+            match is_held(reply)? {
+                false => return Err(Error::Conflict { key: part.start }),
+                true if part.end == rest.end => return Ok(()),
+                true => rest.start = part.end,
+            }
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Locks in the client: a transaction's own row locks with their heartbeats, and resolving the locks of others.
+
+pub(super) mod held_locks;
+pub(super) mod lock_heartbeat;
+mod lock_packs;
+pub(super) mod resolver;
+pub(super) mod row_locks;

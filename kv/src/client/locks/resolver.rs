@@ -1,0 +1,295 @@
+//! The lock resolver: finds out the status of the transaction that owns a lock, and applies its outcome.
+//!
+//! A transaction's status is recorded at its primary key. A client that runs into a lock checks that status:
+//!
+//! - If the owner has finished, the client commits or rolls back the lock at once.
+//! - If the owner is still running, the client waits. Once the lock's TTL has expired, it rolls the owner back.
+//! - If the owner is an expired async commit, the client determines the outcome from all its keys, and records it at
+//!   the primary.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use proto::{
+    Timestamp,
+    wire::{
+        AsyncLock, CheckSecondariesRequest, CheckTxnRequest, CommitRequest, LockRecord, ResolveRequest,
+        RollbackRequest, check_secondaries_response::Outcome as Found, check_txn_response::Outcome, kv_request::Body,
+        kv_response,
+    },
+};
+
+use crate::{
+    Error,
+    client::{
+        Client,
+        backoff::Backoff,
+        read::{unexpected, wrong_answer},
+        route::Deadline,
+    },
+    error::KeyErrorClass,
+    planted::Planted,
+};
+
+/// How many locks of a transaction are resolved together when an operation on many keys finds one of them.
+pub(in crate::client) const SWEEP: u32 = 1024;
+
+/// The state of one operation's waits for other transactions' locks.
+pub(crate) struct LockWait {
+    backoff: Backoff,
+    neighbours: u32,
+    /// The timestamp that the operation reads at; `None` for a write.
+    read_ts: Option<Timestamp>,
+    /// The start timestamps of transactions that are known to commit only above `read_ts`. The read may ignore their
+    /// locks.
+    passed: Vec<u64>,
+    /// Whether to fail with a conflict instead of waiting for a large transaction that has written its locks before
+    /// COMMIT. Such a transaction may hold them for a long time.
+    yields: bool,
+}
+
+impl LockWait {
+    /// Creates the default way to handle blocking locks: resolve them one by one, and wait for running transactions
+    /// until the caller's deadline.
+    pub(crate) fn on_keys() -> Self {
+        LockWait { backoff: Backoff::LOCK, neighbours: 0, read_ts: None, passed: Vec::new(), yields: false }
+    }
+
+    /// Creates the `LockWait` for clearing all locks of a range. It resolves each transaction's locks in batches.
+    pub(crate) fn on_range() -> Self {
+        LockWait { neighbours: SWEEP, ..Self::on_keys() }
+    }
+
+    /// Creates the `LockWait` for a write of a few keys. The write does not wait for a large transaction that has
+    /// written its locks before COMMIT, but fails with a conflict.
+    pub(crate) fn writing_keys() -> Self {
+        LockWait { yields: true, ..Self::on_keys() }
+    }
+
+    /// Creates the lock wait state for a write of many keys. Unlike `writing_keys`, it resolves a blocking
+    /// transaction's locks in batches, because that transaction has probably locked the next keys too.
+    pub(crate) fn writing_range() -> Self {
+        LockWait { neighbours: SWEEP, ..Self::writing_keys() }
+    }
+
+    /// Creates the lock wait state for point reads at `read_ts`.
+    pub(crate) fn reading_keys(read_ts: Timestamp) -> Self {
+        LockWait { read_ts: Some(read_ts), ..Self::on_keys() }
+    }
+
+    /// Creates the wait state for a scan at `read_ts`.
+    pub(crate) fn reading_range(read_ts: Timestamp) -> Self {
+        LockWait { neighbours: SWEEP, ..Self::reading_keys(read_ts) }
+    }
+
+    /// Returns the start timestamps of the transactions whose locks the read may ignore.
+    pub(crate) fn passed(&self) -> Vec<u64> {
+        self.passed.clone()
+    }
+}
+
+/// The status of a transaction, according to its primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TxnOutcome {
+    /// The transaction has committed at this timestamp.
+    Committed(Timestamp),
+    /// The transaction is rolled back, and can never commit.
+    RolledBack,
+    /// Still running. Its locks stay valid for this long without a heartbeat.
+    Alive(Duration),
+    /// The transaction is still running, but can only commit above the reader's snapshot. The reader may ignore its
+    /// locks.
+    Above,
+    /// The primary has no record of the transaction, and was not asked to write a rollback record.
+    Absent,
+}
+
+impl Client {
+    /// Resolves a lock, or waits briefly for its owner. The caller then retries its read or write.
+    pub(crate) fn clear_lock<'a>(
+        &'a self,
+        lock: &'a LockRecord,
+        wait: &'a mut LockWait,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let why =
+                || format!("key {} is locked by transaction {}", crate::error::abridged(&lock.key), lock.start_ts);
+            match self.outcome_of(lock, wait.read_ts, deadline).await? {
+                TxnOutcome::Committed(commit_ts) => self.resolve(lock, commit_ts, wait.neighbours, deadline).await,
+                TxnOutcome::RolledBack => self.resolve(lock, Timestamp::ZERO, wait.neighbours, deadline).await,
+                TxnOutcome::Above => {
+                    wait.passed.push(lock.start_ts);
+                    Ok(())
+                }
+                TxnOutcome::Alive(_) if wait.yields && lock.spilled => Err(Error::Conflict { key: lock.key.clone() }),
+                TxnOutcome::Alive(_) | TxnOutcome::Absent => {
+                    self.pause(&mut wait.backoff, Duration::ZERO, deadline, &why()).await
+                }
+            }
+        })
+    }
+
+    /// Returns the status of the transaction that owns `lock`, and ends the transaction if its TTL has expired. A large
+    /// transaction is pushed above `read_ts`.
+    pub(in crate::client) async fn outcome_of(
+        &self,
+        lock: &LockRecord,
+        read_ts: Option<Timestamp>,
+        deadline: Deadline,
+    ) -> Result<TxnOutcome, Error> {
+        let (start_ts, now) = (Timestamp(lock.start_ts), self.timestamp().await?);
+        let expired = now.physical_ms() >= start_ts.physical_ms().saturating_add(lock.ttl_ms);
+        self.ask_primary(&lock.primary, start_ts, now, read_ts, expired, deadline).await
+    }
+
+    /// Asks the region of a transaction's primary key for the transaction's status. If its TTL has expired at `now`,
+    /// this also decides its outcome. With `rollback_if_absent`, the transaction is rolled back if the primary key has
+    /// no record of it.
+    pub(crate) async fn ask_primary(
+        &self,
+        primary: &Bytes,
+        start_ts: Timestamp,
+        now: Timestamp,
+        read_ts: Option<Timestamp>,
+        rollback_if_absent: bool,
+        deadline: Deadline,
+    ) -> Result<TxnOutcome, Error> {
+        let request = || {
+            Body::CheckTxn(CheckTxnRequest {
+                primary: primary.clone(),
+                start_ts: start_ts.0,
+                current_ts: now.0,
+                pass_ts: read_ts.map_or(0, |ts| ts.0),
+                rollback_if_absent,
+            })
+        };
+        let (_, reply) = self.call(primary, deadline, request).await?;
+        let Some(kv_response::Body::CheckTxn(check)) = reply.response.body else {
+            return Err(wrong_answer("transaction check"));
+        };
+        if let Some(error) = check.error {
+            return match KeyErrorClass::from(error) {
+                KeyErrorClass::TxnNotFound => Ok(TxnOutcome::Absent),
+                other => Err(unexpected(other)),
+            };
+        }
+        match check.outcome {
+            Some(Outcome::CommitTs(ts)) => Ok(TxnOutcome::Committed(Timestamp(ts))),
+            Some(Outcome::RolledBack(_)) => Ok(TxnOutcome::RolledBack),
+            Some(Outcome::TtlMs(_)) if check.passed => Ok(TxnOutcome::Above),
+            Some(Outcome::TtlMs(ms)) => Ok(TxnOutcome::Alive(Duration::from_millis(ms))),
+            Some(Outcome::AsyncLock(lock)) => self.end_async(primary, start_ts, lock, deadline).await,
+            None => Err(wrong_answer("transaction check")),
+        }
+    }
+
+    /// Determines the outcome of an async commit, and records it at the primary.
+    async fn end_async(
+        &self,
+        primary: &Bytes,
+        start_ts: Timestamp,
+        lock: AsyncLock,
+        deadline: Deadline,
+    ) -> Result<TxnOutcome, Error> {
+        let alone = self.inner.config.plant.has(Planted::CheckOnlyPrimary);
+        let others = if alone { Vec::new() } else { lock.secondaries };
+        let committed_at = self.ask_secondaries(others, start_ts, deadline).await?;
+        let Some(commit_ts) = committed_at.map(|ts| ts.max(Timestamp(lock.min_commit_ts))) else {
+            return self.roll_back_primary(primary, start_ts, deadline).await;
+        };
+        let request = || {
+            let (keys, primary) = (vec![primary.clone()], primary.clone());
+            Body::Commit(CommitRequest { keys, start_ts: start_ts.0, commit_ts: commit_ts.0, primary })
+        };
+        let (_, reply) = self.call(primary, deadline, request).await?;
+        let Some(kv_response::Body::Commit(response)) = reply.response.body else { return Err(wrong_answer("commit")) };
+        match response.error.map(KeyErrorClass::from) {
+            None => Ok(TxnOutcome::Committed(Timestamp(response.commit_ts))),
+            Some(KeyErrorClass::Error(Error::Aborted)) => Ok(TxnOutcome::RolledBack),
+            Some(refusal) => Err(unexpected(refusal)),
+        }
+    }
+
+    /// Checks the secondary `keys` of an async commit. If all are locked, returns the highest `min_commit_ts` of the
+    /// locks. If one is committed, returns its commit timestamp. Returns `None` if the async commit has failed.
+    async fn ask_secondaries(
+        &self,
+        mut keys: Vec<Bytes>,
+        start_ts: Timestamp,
+        deadline: Deadline,
+    ) -> Result<Option<Timestamp>, Error> {
+        let mut commit_ts = Timestamp::ZERO;
+        let mut backoff = Backoff::ROUTING;
+        keys.sort_unstable();
+        while let Some(first) = keys.first() {
+            let route = self.locate(first, deadline).await?;
+            let here = keys.partition_point(|key| route.region.range.contains(key));
+            let request = CheckSecondariesRequest { start_ts: start_ts.0, keys: keys[..here].to_vec() };
+            let attempt = self.attempt(&route, Body::CheckSecondaries(request), backoff.patience(), deadline).await;
+            let Some(reply) = self.settle(attempt, &mut backoff, deadline).await? else { continue };
+            let Some(kv_response::Body::CheckSecondaries(check)) = reply.response.body else {
+                return Err(wrong_answer("check of secondaries"));
+            };
+            if let Some(error) = check.error {
+                return Err(unexpected(KeyErrorClass::from(error)));
+            }
+            match check.outcome {
+                Some(Found::MinCommitTs(ts)) => commit_ts = commit_ts.max(Timestamp(ts)),
+                Some(Found::CommitTs(ts)) => return Ok(Some(Timestamp(ts))),
+                Some(Found::RolledBack(_)) => return Ok(None),
+                None => return Err(wrong_answer("check of secondaries")),
+            }
+            keys.drain(..here);
+        }
+        Ok(Some(commit_ts))
+    }
+
+    async fn roll_back_primary(
+        &self,
+        primary: &Bytes,
+        start_ts: Timestamp,
+        deadline: Deadline,
+    ) -> Result<TxnOutcome, Error> {
+        let request = || Body::Rollback(RollbackRequest { keys: vec![primary.clone()], start_ts: start_ts.0 });
+        let (_, reply) = self.call(primary, deadline, request).await?;
+        let Some(kv_response::Body::Rollback(response)) = reply.response.body else {
+            return Err(wrong_answer("rollback"));
+        };
+        match response.error {
+            Some(error) => Err(unexpected(KeyErrorClass::from(error))),
+            None if response.committed_ts != 0 => Ok(TxnOutcome::Committed(Timestamp(response.committed_ts))),
+            None => Ok(TxnOutcome::RolledBack),
+        }
+    }
+
+    /// Commits the lock of a finished transaction at `commit_ts`, or rolls it back if `commit_ts` is zero.
+    pub(in crate::client) async fn resolve(
+        &self,
+        lock: &LockRecord,
+        commit_ts: Timestamp,
+        neighbours: u32,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        let dropped = self.inner.config.plant.has(Planted::DropSecondaryCommit);
+        let commit_ts = if dropped { Timestamp::ZERO } else { commit_ts };
+        let request = || {
+            let keys = vec![lock.key.clone()];
+            Body::Resolve(ResolveRequest {
+                start_ts: lock.start_ts,
+                commit_ts: commit_ts.0,
+                keys,
+                neighbours,
+                range: None,
+            })
+        };
+        let (_, reply) = self.call(&lock.key, deadline, request).await?;
+        match reply.response.body {
+            Some(kv_response::Body::Resolve(resolve)) => {
+                resolve.error.map_or(Ok(()), |e| Err(unexpected(KeyErrorClass::from(e))))
+            }
+            _ => Err(wrong_answer("resolve")),
+        }
+    }
+}

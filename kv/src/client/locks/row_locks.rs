@@ -1,0 +1,640 @@
+//! Locks rows for a transaction and reads their newest values.
+//!
+//! Regions are asked sequentially in key order, so transactions that lock the same rows queue behind each other instead
+//! of deadlocking. A waiter repeats its request and keeps its position in the queue.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use bytes::Bytes;
+use futures::{
+    FutureExt,
+    channel::oneshot,
+    future::{BoxFuture, Either, Shared, join_all, select, try_join_all},
+};
+use proto::{
+    RegionId, StoreId, Term, Timestamp,
+    wire::{
+        self, KvRequest, LockRowsRequest, RequestHeader, RowLockMode, RowLockPolicy, RowLockStatus, RowLocksAction,
+        RowLocksRequest, kv_request::Body, kv_response,
+    },
+};
+
+use super::{
+    held_locks::{Downgrade, LockToVerify},
+    resolver::LockWait,
+};
+use crate::{
+    Error,
+    client::{
+        Client, OwnChange,
+        backoff::Backoff,
+        buffer::{BufferLookup, NEWEST},
+        read::{unexpected, wrong_answer},
+        route::Deadline,
+        txn::Txn,
+    },
+    error::KeyErrorClass,
+    row_locks::LockScope,
+};
+
+/// Maximum number of rows in one request.
+const MAX_KEYS: usize = 1024;
+/// A call that locks many rows pauses after this many, to check whether the locks take too much memory.
+const KEYS_BETWEEN_SPILLS: usize = 16 * MAX_KEYS;
+/// Maximum bytes of the statement text that a lock request carries, for lock listings and deadlock reports.
+const MAX_LABEL_BYTES: usize = 200;
+
+/// The timeout of one `Await` request, which tells deadlock detection that a transaction waits for others to end. If
+/// the store does not answer, the request is repeated after `AWAIT_PAUSE`.
+const AWAIT: Duration = Duration::from_secs(1);
+const AWAIT_PAUSE: Duration = Duration::from_millis(100);
+
+/// A future that completes when the stores have released row locks, or have failed to answer. The release runs in a
+/// background task, so the future need not be polled.
+pub type LockRelease = Shared<BoxFuture<'static, ()>>;
+
+/// The action for a row that another transaction has locked.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OnLocked {
+    /// Wait without a time limit.
+    #[default]
+    Wait,
+    /// Wait this long, then fail with [`Error::LockTimeout`].
+    WaitFor(Duration),
+    /// Fail with [`Error::RowLocked`].
+    Refuse,
+    /// Skip the row without locking it (SKIP LOCKED).
+    Skip,
+}
+
+/// The parameters of a row lock request, such as that of SELECT FOR UPDATE.
+#[derive(Clone, Debug)]
+pub struct RowLock {
+    /// The lock mode, which determines the conflicts with other locks.
+    pub mode: RowLockMode,
+    /// The action for rows that other transactions have locked.
+    pub on_locked: OnLocked,
+    /// Whether keys without a value are locked too.
+    pub absent: bool,
+    /// The statement text for lock listings and deadlock reports. Truncated to 200 bytes.
+    pub label: Bytes,
+}
+
+/// The state of a row after it was locked, including the transaction's own writes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LockedRow {
+    /// The row's value, if it exists.
+    pub value: Option<Bytes>,
+    /// The commit timestamp of the last change by another transaction, or zero if there is none.
+    pub commit_ts: Timestamp,
+    /// Whether the row was skipped because it is locked. The other fields are then meaningless.
+    pub skipped: bool,
+    /// Whether this transaction has itself changed the key since the current statement began.
+    pub own_change: OwnChange,
+    /// Whether other transactions have deleted the row or changed its key since the snapshot. Not reported if the
+    /// request has set [`RowLock::absent`].
+    pub fate: RowStatus,
+}
+
+/// Whether a row was deleted, or got a new key, since a snapshot. In both cases, any value that is now stored under the
+/// old key belongs to a different row.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum RowStatus {
+    /// The key still holds the same row, though it may have been updated.
+    #[default]
+    Same,
+    /// The row was deleted.
+    Deleted,
+    /// The row's key was changed.
+    Moved {
+        /// The key that the row has moved to.
+        key: Bytes,
+        /// The commit timestamp of the change.
+        at: Timestamp,
+    },
+    /// The row's key was changed, but the new key is not recorded. That happens if the row moved to another table, or
+    /// if the writing transaction was so large that it sent its writes to the stores before COMMIT.
+    Untraceable,
+}
+
+impl Txn {
+    /// Releases the locks of `keys`, and waits until the stores have done so or failed to answer.
+    pub async fn give_up_rows(&self, keys: &[Bytes]) {
+        let Ok(released) = self.state().map(|mut state| state.locks.take_some(keys, 0)) else { return };
+        self.client().rows_released(self.start_ts(), released).await;
+    }
+
+    /// Weakens the locks of `keys` to `mode`, and waits until the stores have done so or failed to answer.
+    pub async fn downgrade_rows(&self, keys: &[Bytes], mode: RowLockMode) {
+        let rows = keys.iter().map(|key| (key.clone(), mode));
+        let Ok(downgrade) = self.state().map(|mut state| state.locks.downgrade(rows)) else { return };
+        self.client().undo_row_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
+    }
+
+    /// Weakens the write locks on those of `keys` that the transaction has not written after all. The rows stay locked,
+    /// but no longer block other transactions' uniqueness checks, which wait only for writers.
+    pub async fn downgrade_unwritten(&self, keys: &[Bytes]) {
+        let downgrade = {
+            let Ok(mut state) = self.state() else { return };
+            let weaker = |key: &Bytes| match (state.own(key, NEWEST), state.locks.mode(key)?) {
+                (BufferLookup::Unknown, RowLockMode::NoKeyWrite) => Some((key.clone(), RowLockMode::NoKeyUpdate)),
+                (BufferLookup::Unknown, RowLockMode::KeyWrite) => Some((key.clone(), RowLockMode::Update)),
+                _ => None,
+            };
+            let rows = Vec::from_iter(keys.iter().filter_map(weaker));
+            state.locks.downgrade(rows)
+        };
+        self.client().undo_row_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
+    }
+
+    /// Returns the commit timestamp that a row had when this transaction locked it. Returns `None` unless it is locked
+    /// in `mode` or a stronger one.
+    pub fn locked_version(&self, key: &Bytes, mode: RowLockMode) -> Option<Timestamp> {
+        self.state().ok()?.locks.seen(key, mode)
+    }
+
+    /// Returns whether the transaction holds the row lock on `key` in `mode` or a stronger one.
+    pub fn holds_row(&self, key: &Bytes, mode: RowLockMode) -> bool {
+        self.state().is_ok_and(|state| state.locks.seen(key, mode).is_some())
+    }
+
+    /// Tells the deadlock detector that this transaction waits for the transactions `others` to end. The report lasts
+    /// while the future is polled. It goes through the store of `key`, a row that this transaction must have locked.
+    ///
+    /// The future completes only with an error, such as [`Error::Deadlock`] if this transaction is the victim.
+    pub async fn wait_behind(&self, key: &Bytes, others: &[Timestamp], label: &Bytes) -> Error {
+        let client = self.client().clone();
+        loop {
+            let store = match self.state() {
+                Ok(state) => state.locks.store_of(key),
+                Err(error) => return error,
+            };
+            let Some(store) = store else { return Error::Aborted };
+            let header = RequestHeader { deadline_ms: AWAIT.as_millis() as u64, ..RequestHeader::default() };
+            let request = RowLocksRequest {
+                start_ts: self.start_ts().0,
+                action: RowLocksAction::Await as i32,
+                keys: vec![key.clone()],
+                transactions: others.iter().map(|other| other.0).collect(),
+                label: label.slice(..label.len().min(MAX_LABEL_BYTES)),
+                twin: self.twin().0,
+                ..RowLocksRequest::default()
+            };
+            let request = KvRequest { header: Some(header), body: Some(Body::RowLocks(request)) };
+            let answer = client.inner.rpc.call(store, request).await.map(|reply| reply.response.body);
+            match answer {
+                Ok(Some(kv_response::Body::RowLocks(answer))) => {
+                    if let Some(refusal) = answer.error.map(KeyErrorClass::from) {
+                        return unexpected(refusal);
+                    }
+                }
+                // Deadlocks are not detected while the store is unreachable.
+                _ => client.inner.clock.sleep(AWAIT_PAUSE).await,
+            }
+        }
+    }
+
+    /// Locks rows until the transaction ends, and returns their newest values in the order of `keys`, regardless of the
+    /// snapshot. Rows that do not exist are locked only if `lock.absent` is set.
+    pub async fn lock_rows(&self, keys: &[Bytes], lock: &RowLock) -> Result<Vec<LockedRow>, Error> {
+        let (snapshot, mut rows) = (self.read_ts_taken().filter(|_| !lock.absent), Vec::new());
+        for keys in keys.chunks(KEYS_BETWEEN_SPILLS) {
+            rows.append(&mut self.lock_since(keys, lock, snapshot).await?);
+            self.make_room_for_locks().await?;
+        }
+        Ok(rows)
+    }
+
+    /// Locks `keys` after they were written. The writes must still be in the buffer, that is, made since the last
+    /// [`Txn::make_room`].
+    ///
+    /// A returned row has a value only if it is a duplicate: the transaction has inserted a key that already exists.
+    pub async fn lock_written(&self, keys: &[Bytes], lock: &RowLock) -> Result<Vec<LockedRow>, Error> {
+        let mut rows = self.lock_any_order(keys, keys.to_vec(), lock, None).await?;
+        let state = self.state()?;
+        for (key, row) in keys.iter().zip(&mut rows) {
+            row.value.take_if(|_| !state.buffer.is_inserted(key));
+        }
+        Ok(rows)
+    }
+
+    /// Follows a locked `row` whose primary key other transactions have changed, as PostgreSQL follows `t_ctid`. Locks
+    /// the row under its current key, and returns that key and the row. The row has no value if it was deleted or is
+    /// [`RowStatus::Untraceable`].
+    pub async fn follow_row(
+        &self,
+        mut key: Bytes,
+        mut row: LockedRow,
+        lock: &RowLock,
+    ) -> Result<(Bytes, LockedRow), Error> {
+        while let RowStatus::Moved { key: new_key, at } = row.fate {
+            row = self.lock_since(std::slice::from_ref(&new_key), lock, Some(at)).await?.pop().unwrap_or_default();
+            key = new_key;
+        }
+        if row.fate != RowStatus::Same {
+            (row.value, row.own_change) = (None, OwnChange::None);
+        }
+        Ok((key, row))
+    }
+
+    async fn lock_since(
+        &self,
+        keys: &[Bytes],
+        lock: &RowLock,
+        snapshot: Option<Timestamp>,
+    ) -> Result<Vec<LockedRow>, Error> {
+        let (mut ask, mut own) = (Vec::with_capacity(keys.len()), Vec::with_capacity(keys.len()));
+        {
+            let state = self.state()?;
+            for key in keys {
+                let write = state.newest_write(key);
+                let version = write.as_ref().and_then(|_| state.locks.seen(key, lock.mode));
+                if version.is_none_or(|version| snapshot.is_some_and(|snapshot| version > snapshot)) {
+                    ask.push(key.clone());
+                }
+                own.push(write.map(|write| (write, version, state.reinserted.contains_key(key))));
+            }
+        }
+        let mut rows = self.lock_any_order(keys, ask, lock, snapshot).await?;
+        if let Some(substitute) = &self.substitute {
+            let newer = rows.iter_mut().zip(keys).filter(|(_, key)| substitute.newer_keys().contains(*key));
+            newer.for_each(|(row, _)| row.commit_ts = row.commit_ts.max(substitute.ts.next()));
+        }
+        for (row, own) in rows.iter_mut().zip(own) {
+            let Some(((generation, value), version, is_reinserted)) = own else { continue };
+            (row.value, row.own_change) = (value, self.change_in(generation));
+            // A key that this transaction has inserted after a concurrent delete holds a new row. The delete has not
+            // changed that row, so do not report its commit timestamp.
+            row.commit_ts =
+                if is_reinserted { Timestamp::ZERO } else { row.commit_ts.max(version.unwrap_or_default()) };
+            if row.own_change == OwnChange::None || is_reinserted {
+                // The statement sees this transaction's own write of the key. So it does not matter whether the
+                // committed row was deleted or moved.
+                row.fate = RowStatus::Same;
+            }
+        }
+        Ok(rows)
+    }
+
+    /// Locks the keys in `ask`, which is a subset of `keys` and need not be sorted. Returns one row for each of `keys`,
+    /// with a default row for those that are not in `ask`.
+    async fn lock_any_order(
+        &self,
+        keys: &[Bytes],
+        mut ask: Vec<Bytes>,
+        lock: &RowLock,
+        snapshot: Option<Timestamp>,
+    ) -> Result<Vec<LockedRow>, Error> {
+        ask.sort_unstable();
+        ask.dedup();
+        let rows = match ask.len() {
+            0 => Vec::new(),
+            2.. if lock.on_locked == OnLocked::Skip => Box::pin(self.lock_in_parallel(&ask, lock, snapshot)).await?,
+            _ => self.lock_stored(&ask, lock, snapshot).await?,
+        };
+        if ask == keys {
+            return Ok(rows);
+        }
+        Ok(keys.iter().map(|key| ask.binary_search(key).map(|at| rows[at].clone()).unwrap_or_default()).collect())
+    }
+
+    /// Locks rows in all their regions in parallel. Only for SKIP LOCKED: it never waits, so it cannot deadlock by
+    /// locking out of key order.
+    async fn lock_in_parallel(
+        &self,
+        keys: &[Bytes],
+        lock: &RowLock,
+        snapshot: Option<Timestamp>,
+    ) -> Result<Vec<LockedRow>, Error> {
+        let groups = self.client().group(keys.to_vec(), |key| key, self.client().deadline()).await?;
+        let requests = Vec::from_iter(groups.iter().map(|(_, keys)| self.lock_stored(keys, lock, snapshot)));
+        Ok(try_join_all(requests).await?.into_iter().flatten().collect())
+    }
+
+    /// Upgrades the transaction's shared row locks to exclusive ones, so that they can be written to the stores like
+    /// prewrites and dropped from memory. Skips rows that other transactions have locked too.
+    pub(in crate::client) async fn escalate_shared_locks(&self) -> Result<(), Error> {
+        let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Skip, absent: true, label: Bytes::new() };
+        let keys = self
+            .state()
+            .map(|state| Vec::from_iter(state.locks.locked().filter(|key| !state.locks.is_anchor(key)).cloned()))?;
+        let (mut rest, mut waits) = (&keys[..], LockWaitState::new(self.client(), None));
+        while !rest.is_empty() {
+            let rows = self.lock_head(rest, &lock, &mut waits).await?;
+            let mut state = self.state()?;
+            for (key, _) in rest.iter().zip(&rows).filter(|(_, row)| !row.skipped) {
+                state.guarded.insert(key.clone());
+                state.buffer.lock(key.clone())?;
+            }
+            rest = &rest[rows.len()..];
+        }
+        Ok(())
+    }
+
+    async fn lock_stored(
+        &self,
+        keys: &[Bytes],
+        lock: &RowLock,
+        snapshot: Option<Timestamp>,
+    ) -> Result<Vec<LockedRow>, Error> {
+        let client = self.client();
+        let until = match lock.on_locked {
+            OnLocked::WaitFor(limit) => Some(client.inner.clock.now() + limit),
+            _ => None,
+        };
+        self.keep_alive();
+        let mut waits = LockWaitState::new(client, snapshot);
+        let mut rows = Vec::with_capacity(keys.len());
+        while rows.len() < keys.len() {
+            let rest = &keys[rows.len()..];
+            let attempt = self.lock_head(rest, lock, &mut waits);
+            let locked = match until {
+                None => attempt.await?,
+                Some(until) => {
+                    let left = until.since(client.inner.clock.now());
+                    match select(std::pin::pin!(attempt), client.inner.clock.sleep(left)).await {
+                        Either::Left((locked, _)) => locked?,
+                        Either::Right(_) => return Err(Error::LockTimeout),
+                    }
+                }
+            };
+            if !locked.is_empty() {
+                waits.snapshot_ts = snapshot.unwrap_or_default().0;
+            }
+            rows.extend(locked);
+        }
+        Ok(rows)
+    }
+
+    /// Sends one lock request, with those of the sorted `keys` that lie in the first key's region. Returns the locked
+    /// rows, which correspond to a prefix of `keys`. An empty result means that the caller must try again.
+    async fn lock_head(
+        &self,
+        keys: &[Bytes],
+        lock: &RowLock,
+        waits: &mut LockWaitState,
+    ) -> Result<Vec<LockedRow>, Error> {
+        let client = self.asking();
+        let route = client.locate(&keys[0], waits.deadline).await?;
+        let inside = keys.partition_point(|key| route.region.range.contains(key)).clamp(1, MAX_KEYS);
+        let keys = &keys[..inside];
+        self.state()?.locks.ask(keys, lock.mode, route.store);
+        let body = Body::LockRows(self.request(keys, lock, waits.snapshot_ts)?);
+        let attempt = client.attempt(&route, body, waits.backoff.patience(), waits.deadline).await;
+        let Some(reply) = client.settle(attempt, &mut waits.backoff, waits.deadline).await? else {
+            return Ok(Vec::new());
+        };
+        let Some(kv_response::Body::LockRows(response)) = reply.response.body else {
+            return Err(wrong_answer("row lock"));
+        };
+        // The store is responsive, so renew the deadline: a lock wait may take any time.
+        waits.deadline = client.deadline();
+        waits.snapshot_ts = response.snapshot_ts;
+        match response.error.map(KeyErrorClass::from) {
+            None if response.waiting => Ok(Vec::new()),
+            None if (1..=keys.len()).contains(&response.rows.len()) => {
+                let place = LockScope { region: RegionId(response.region_id), term: Term(response.term) };
+                self.granted((keys, place), lock, response.rows)
+            }
+            None => Err(wrong_answer("row lock")),
+            Some(KeyErrorClass::Locked(lock)) => {
+                client.clear_lock(&lock, &mut waits.locks, waits.deadline).await?;
+                Ok(Vec::new())
+            }
+            Some(refusal) => Err(unexpected(refusal)),
+        }
+    }
+
+    fn request(&self, keys: &[Bytes], lock: &RowLock, snapshot_ts: u64) -> Result<LockRowsRequest, Error> {
+        let policy = match lock.on_locked {
+            OnLocked::Wait | OnLocked::WaitFor(_) => RowLockPolicy::Wait,
+            OnLocked::Refuse => RowLockPolicy::Refuse,
+            OnLocked::Skip => RowLockPolicy::Skip,
+        };
+        let (held, downgrades) = {
+            let state = self.state()?;
+            (keys.iter().filter(|key| state.locks.version(key).is_some()).cloned().collect(), state.locks.downgrades())
+        };
+        Ok(LockRowsRequest {
+            keys: keys.to_vec(),
+            start_ts: self.start_ts().0,
+            mode: lock.mode as i32,
+            policy: policy as i32,
+            absent: lock.absent,
+            ttl_ms: self.inner.lock_ttl().as_millis() as u64,
+            label: lock.label.slice(..lock.label.len().min(MAX_LABEL_BYTES)),
+            spilled: self.may_have_spilled(keys),
+            twin: self.twin().0,
+            held,
+            downgrades,
+            snapshot_ts,
+        })
+    }
+
+    fn granted(
+        &self,
+        (keys, place): (&[Bytes], LockScope),
+        lock: &RowLock,
+        rows: Vec<wire::LockedRow>,
+    ) -> Result<Vec<LockedRow>, Error> {
+        let mut state = self.state()?;
+        let mut locked = Vec::with_capacity(rows.len());
+        for (key, row) in keys.iter().zip(rows) {
+            let commit_ts = Timestamp(row.commit_ts);
+            let is_wanted = lock.mode != RowLockMode::Probe && (row.exists || lock.absent);
+            if row.own {
+                // The transaction has already written this key to the store, as a prewritten lock. That lock blocks
+                // others, so no in-memory row lock is needed.
+                state.locks.forget(key);
+            } else if row.skipped || !(is_wanted || state.locks.version(key).is_some()) {
+                state.locks.forget(key);
+                // A uniqueness check (`Probe`) may find a row that is newer than the snapshot. Do not add such a row to
+                // the read set: the caller uses it only to choose which key to lock next.
+                let is_hint = lock.mode == RowLockMode::Probe && commit_ts > self.first_snapshot();
+                if let (false, Some(reads)) = (row.skipped || is_hint, &mut state.reads) {
+                    // The key stays unlocked, so a serializable transaction must validate this read at commit.
+                    reads.add_key(key, self.read_ts_taken())?;
+                }
+            } else if !state.locks.granted(key, lock.mode, commit_ts, place) {
+                // The row has changed since this transaction first locked it, so that lock was lost, for example in a
+                // leader change.
+                return Err(Error::Conflict { key: key.clone() });
+            }
+            // A key that this transaction has inserted after a concurrent delete holds a new row. Do not report that
+            // row as changed or deleted.
+            let is_reinserted = row.own_generation > 0 && state.reinserted.contains_key(key);
+            let commit_ts = if is_reinserted { Timestamp::ZERO } else { commit_ts };
+            let fate = match row.row_end.filter(|_| !is_reinserted) {
+                None => RowStatus::Same,
+                Some(end) if !end.moved => RowStatus::Deleted,
+                Some(end) if end.new_key.is_empty() => RowStatus::Untraceable,
+                Some(end) => RowStatus::Moved { key: end.new_key, at: Timestamp(row.ended_ts) },
+            };
+            let (value, own_change) = (row.exists.then_some(row.value), self.change_in(row.own_generation));
+            locked.push(LockedRow { value, commit_ts, skipped: row.skipped, own_change, fate });
+        }
+        Ok(locked)
+    }
+}
+
+/// Builds the requests that release row locks at their stores.
+fn releases(
+    start_ts: Timestamp,
+    rows: impl IntoIterator<Item = (StoreId, Vec<Bytes>)>,
+) -> impl Iterator<Item = (StoreId, RowLocksRequest)> {
+    let request = move |keys: &[Bytes]| RowLocksRequest {
+        start_ts: start_ts.0,
+        action: RowLocksAction::Release as i32,
+        keys: keys.to_vec(),
+        ..RowLocksRequest::default()
+    };
+    let of_store = move |(store, keys): (StoreId, Vec<Bytes>)| {
+        keys.chunks(MAX_KEYS).map(|keys| (store, request(keys))).collect::<Vec<_>>()
+    };
+    rows.into_iter().flat_map(of_store)
+}
+
+/// The retry state shared by the requests of one call that locks rows.
+struct LockWaitState {
+    deadline: Deadline,
+    backoff: Backoff,
+    locks: LockWait,
+    /// The timestamp at which the caller read the rows that it is locking, or 0. See [`LockRowsRequest::snapshot_ts`].
+    snapshot_ts: u64,
+}
+
+impl LockWaitState {
+    fn new(client: &Client, snapshot: Option<Timestamp>) -> Self {
+        let snapshot_ts = snapshot.unwrap_or_default().0;
+        LockWaitState {
+            deadline: client.deadline(),
+            backoff: Backoff::ROUTING,
+            locks: LockWait::on_keys(),
+            snapshot_ts,
+        }
+    }
+}
+
+impl Client {
+    /// Releases row locks in the background.
+    pub(crate) fn release_rows(&self, start_ts: Timestamp, rows: impl IntoIterator<Item = (StoreId, Vec<Bytes>)>) {
+        releases(start_ts, rows).for_each(|(store, request)| self.tell(store, request));
+    }
+
+    /// Releases row locks, and waits for the stores.
+    pub(crate) async fn rows_released(&self, start_ts: Timestamp, rows: BTreeMap<StoreId, Vec<Bytes>>) {
+        let requests: Vec<_> = releases(start_ts, rows).collect();
+        join_all(requests.into_iter().map(|(store, request)| self.told(store, request))).await;
+    }
+
+    /// Releases some row locks and downgrades others, and waits for the stores. The requests are sent even if the
+    /// future is dropped.
+    pub(crate) async fn undo_row_locks(
+        &self,
+        start_ts: Timestamp,
+        released: BTreeMap<StoreId, Vec<Bytes>>,
+        downgrade: Downgrade,
+    ) {
+        if let Some(release) = self.start_release(start_ts, released, downgrade) {
+            release.await;
+        }
+    }
+
+    /// Starts to release some row locks and downgrade others. Returns `None` if there is nothing to do.
+    pub(crate) fn start_release(
+        &self,
+        start_ts: Timestamp,
+        released: BTreeMap<StoreId, Vec<Bytes>>,
+        downgrade: Downgrade,
+    ) -> Option<LockRelease> {
+        let mut requests: Vec<_> = releases(start_ts, released).collect();
+        for ((store, mode), keys) in downgrade.rows {
+            for (store, request) in releases(start_ts, [(store, keys)]) {
+                let (action, mode) = (RowLocksAction::Downgrade as i32, mode as i32);
+                requests.push((store, RowLocksRequest { action, mode, downgrades: downgrade.number, ..request }));
+            }
+        }
+        if requests.is_empty() {
+            return None;
+        }
+        let (client, (done, finished)) = (self.clone(), oneshot::channel());
+        let tell = async move {
+            join_all(requests.into_iter().map(|(store, request)| client.told(store, request))).await;
+            let _ = done.send(());
+        };
+        self.inner.spawn.spawn(tell.boxed());
+        Some(finished.map(drop).boxed().shared())
+    }
+
+    /// Sends a row lock request to a store in the background. If it is lost, the locks expire with their TTL.
+    pub(crate) fn tell(&self, store: StoreId, request: RowLocksRequest) {
+        let client = self.clone();
+        self.inner.spawn.spawn(async move { client.told(store, request).await }.boxed());
+    }
+
+    async fn told(&self, store: StoreId, request: RowLocksRequest) {
+        let header = RequestHeader { deadline_ms: 1_000, ..RequestHeader::default() };
+        let request = KvRequest { header: Some(header), body: Some(Body::RowLocks(request)) };
+        if let Err(error) = self.inner.rpc.call(store, request).await {
+            tracing::debug!(%store, %error, "a store was not told about row locks");
+        }
+    }
+
+    /// Returns the row locks of all stores that answer, each with its store.
+    pub async fn row_locks(&self) -> Result<Vec<(StoreId, RowLockStatus)>, Error> {
+        let list = RowLocksRequest { action: RowLocksAction::List as i32, ..RowLocksRequest::default() };
+        let mut found = Vec::new();
+        for (store, answer) in self.ask_all(Body::RowLocks(list)).await? {
+            let kv_response::Body::RowLocks(answer) = answer else { return Err(wrong_answer("row lock list")) };
+            found.extend(answer.locks.into_iter().map(|lock| (store, lock)));
+        }
+        Ok(found)
+    }
+
+    /// Asks the stores whether the row locks in the sorted list `proofs` were held without interruption. Fails with
+    /// `Error::Conflict` if not. Each request names the Raft term in which the lock was granted, so that a lock that
+    /// was lost and granted again in a later term does not count.
+    pub(crate) async fn check_rows(
+        &self,
+        start_ts: Timestamp,
+        proofs: Vec<LockToVerify>,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        for anchor in proofs.iter().filter(|proof| proof.pack.is_some()) {
+            Box::pin(self.check_pack(start_ts, anchor, deadline)).await?;
+        }
+        let regions = proofs.chunk_by(|a, b| a.place == b.place);
+        let checks = Vec::from_iter(regions.map(|proofs| self.check_region_rows(start_ts, proofs, deadline)));
+        try_join_all(checks).await.map(drop)
+    }
+
+    async fn check_region_rows(
+        &self,
+        start_ts: Timestamp,
+        mut rest: &[LockToVerify],
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        let mut backoff = Backoff::ROUTING;
+        while let Some(first) = rest.first() {
+            let route = self.locate(&first.key, deadline).await?;
+            let inside = rest.partition_point(|proof| route.region.range.contains(&proof.key)).clamp(1, MAX_KEYS);
+            let (asked, others) = rest.split_at(inside);
+            let granted = first.place.ok_or_else(|| Error::Conflict { key: first.key.clone() })?;
+            let body = Body::RowLocks(RowLocksRequest {
+                start_ts: start_ts.0,
+                action: RowLocksAction::Check as i32,
+                keys: asked.iter().map(|proof| proof.key.clone()).collect(),
+                granted: Some(granted.into()),
+                ..RowLocksRequest::default()
+            });
+            let attempt = self.attempt(&route, body, backoff.patience(), deadline).await;
+            let Some(reply) = self.settle(attempt, &mut backoff, deadline).await? else { continue };
+            match reply.response.body {
+                Some(kv_response::Body::RowLocks(answer)) if answer.held => rest = others,
+                Some(kv_response::Body::RowLocks(_)) => return Err(Error::Conflict { key: first.key.clone() }),
+                _ => return Err(wrong_answer("row lock check")),
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,55 @@
+//! Reads from the row cache of this node's own store. They need no request and never wait, so they cost a fraction of
+//! an ordinary read. A caller tries them first, and makes the ordinary read if they return `None`.
+
+use bytes::Bytes;
+use parking_lot::MutexGuard;
+use proto::KeyRange;
+use raftstore::Target;
+
+use super::follower_read::ReadSource;
+use crate::{
+    CachedRead,
+    client::{SpanOptions, SpanPage, Txn, buffer::BufferLookup, txn::State},
+};
+
+impl Txn {
+    /// Returns the result of [`Txn::get_many`], if the row cache of this node's store has it.
+    pub fn get_cached(&self, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
+        let (read, state) = self.cached_read(keys.first()?)?;
+        let mut values = self.inner.client.inner.rpc.get_cached(read, keys)?;
+        for (key, value) in keys.iter().zip(&mut values) {
+            match state.own(key, self.generation()) {
+                BufferLookup::Value(own) => *value = Some(own),
+                BufferLookup::Gone => *value = None,
+                BufferLookup::Unknown => {}
+            }
+        }
+        Some(values)
+    }
+
+    /// Returns the result of [`Txn::scan_spans`] for one span, if the row cache of this node's store has it.
+    pub fn scan_cached(&self, span: &KeyRange, options: SpanOptions) -> Option<SpanPage> {
+        if span.is_empty() {
+            return None;
+        }
+        let (read, mut state) = self.cached_read(&span.start)?;
+        let (rows, rest) = self.inner.client.inner.rpc.scan_cached(read, span, options.limit, options.reverse)?;
+        let mut page = SpanPage { rows, rest };
+        self.complete_page(&mut state, span, options, &mut page).ok().map(|()| page)
+    }
+
+    /// Describes a read of the region of `key` in this node's store, and locks the transaction's state. Returns `None`
+    /// if another store must answer, if the snapshot is not taken yet, or if the transaction counts its requests,
+    /// tracks its reads or has spilled writes.
+    fn cached_read(&self, key: &[u8]) -> Option<(CachedRead, MutexGuard<'_, State>)> {
+        let (client, ts) = (&self.inner.client, self.read_ts_taken().filter(|_| self.trips.is_none())?);
+        let route = client.inner.regions.read().locate(key)?;
+        let is_follower = client.inner.rpc.local_store()? != route.store;
+        if is_follower && (self.read_source() != ReadSource::Repeated || client.own_follower(&route).is_none()) {
+            return None;
+        }
+        let target = Target { region: route.region.id, epoch: route.region.epoch, term: None };
+        let state = self.inner.state.lock();
+        (state.reads.is_none() && state.spilled.is_none()).then_some((CachedRead { target, ts, is_follower }, state))
+    }
+}

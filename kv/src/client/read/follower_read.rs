@@ -1,0 +1,94 @@
+//! Follower reads: a historical read goes to this node's own replica if that has caught up, otherwise to the leader.
+//!
+//! ```text
+//!   own store ── has all versions visible at the timestamp? ──► answer
+//!       │ not yet, a lock, a merge, no replica …
+//!       ▼
+//!   leader ──► answer        if the leader is silent, the next replica tried answers if it can
+//! ```
+//!
+//! A series of small reads at a current snapshot goes the same way ([`Txn::repeating`]). A read that still reaches the
+//! leader asks it to publish the snapshot's timestamp, so that the own replica can answer the next ones.
+//!
+//! A refusal by the local store does not update the region map, because it says nothing about the leader.
+
+use std::time::Duration;
+
+use proto::{StoreId, Timestamp, wire::kv_request::Body};
+
+use crate::{
+    Error, Reply,
+    client::{Client, Route, Txn, route::Deadline},
+    planted::Planted,
+};
+
+/// The replicas that a transaction reads from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ReadSource {
+    /// Only the regions' leaders, which can serve reads at any timestamp.
+    #[default]
+    Leader,
+    /// Any replica that has all commits up to the read's timestamp.
+    Nearest,
+    /// This node's replica if it has all commits up to the read's timestamp, and otherwise the leader, which then
+    /// publishes that timestamp to its followers.
+    Repeated,
+}
+
+impl Txn {
+    /// Returns a handle for one of many small reads at this snapshot, such as those of a loop. Its reads by keys and by
+    /// spans go to this node's replicas where possible, which saves a round trip each.
+    #[must_use]
+    pub fn repeating(&self) -> Txn {
+        Txn { is_repeating: true, ..self.clone() }
+    }
+
+    /// Returns the replicas that may answer a read by keys or by spans. A follower may lack the transaction's spilled
+    /// writes and bulk-loaded keys, because both can be stored below a timestamp that was published before.
+    pub(in crate::client) fn read_source(&self) -> ReadSource {
+        match self.inner.from {
+            ReadSource::Leader if self.is_repeating && self.substitute.is_none() && !self.has_stored_writes() => {
+                ReadSource::Repeated
+            }
+            from => from,
+        }
+    }
+
+    fn has_stored_writes(&self) -> bool {
+        let state = self.inner.state.lock();
+        let ignores_loads = self.inner.client.inner.config.plant.has(Planted::FollowerAfterLoad);
+        state.spilled.is_some() || (state.has_loaded && !ignores_loads)
+    }
+}
+
+impl Client {
+    /// Begins a read-only transaction at a timestamp that PD has issued earlier. It reads from the nearest replicas
+    /// that have caught up to it.
+    pub fn begin_near(&self, ts: Timestamp) -> Txn {
+        Txn::reading(self.clone(), ts, ReadSource::Nearest)
+    }
+
+    /// Returns a timestamp from PD that is at most `age` old by this node's clock. Usually needs no request.
+    pub async fn recent_timestamp(&self, age: Duration) -> Result<Timestamp, Error> {
+        let (ts, asked) = *self.inner.recent.lock();
+        if ts != Timestamp::ZERO && self.inner.clock.now().since(asked) < age {
+            return Ok(ts);
+        }
+        self.timestamp().await
+    }
+
+    /// Returns this node's store if it has a replica of the region, and the leader is elsewhere.
+    pub(in crate::client) fn own_follower(&self, route: &Route) -> Option<StoreId> {
+        self.inner.rpc.local_store().filter(|own| *own != route.store && route.region.peer_on(*own).is_some())
+    }
+
+    /// Sends a read to this node's own replica of a region whose leader is elsewhere. Returns `None` if there is no
+    /// such replica, or it refuses.
+    pub(in crate::client) async fn ask_own(&self, route: &Route, body: Body, deadline: Deadline) -> Option<Reply> {
+        let own = self.own_follower(route)?;
+        let request = self.request(route, body, self.remaining(deadline), ReadSource::Nearest);
+        self.trips.iter().for_each(|trips| trips.add(route.region.id));
+        let reply = self.inner.rpc.call(own, request).await.ok()?;
+        reply.response.region_error.is_none().then_some(reply)
+    }
+}

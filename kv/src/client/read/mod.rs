@@ -1,0 +1,147 @@
+//! Point reads: one key or several, at a timestamp or the newest.
+
+mod cached_read;
+pub(super) mod follower_read;
+pub(super) mod scan;
+pub(super) mod snapshot;
+pub(super) mod spans;
+pub(super) mod substitute;
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use proto::{
+    Timestamp,
+    wire::{GetRequest, KeyValue, OwnWrites, kv_request::Body, kv_response},
+};
+
+use self::follower_read::ReadSource;
+use super::{Client, backoff::Backoff, locks::resolver::LockWait, route::Deadline};
+use crate::{Error, Reply, error::KeyErrorClass};
+
+/// Maximum number of keys in one request. Bounds the memory that a store uses for one caller.
+const MAX_KEYS: usize = 1024;
+
+/// The parameters of a read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PointReadOptions {
+    /// The timestamp to read at.
+    pub(crate) ts: Timestamp,
+    /// Which replicas may answer.
+    pub(crate) from: ReadSource,
+    /// Which of the transaction's spilled writes (uncommitted, but already in the stores) the read sees, if it has any.
+    pub(crate) own: Option<OwnWrites>,
+}
+
+impl Client {
+    /// Returns the newest committed value of `key`. If a lock blocks the read, reads at a fresh timestamp instead.
+    pub(crate) async fn read_latest(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        let deadline = self.deadline();
+        let key = Bytes::copy_from_slice(key);
+        let request = || Body::Get(GetRequest { keys: vec![key.clone()], ..Default::default() });
+        let (_, reply) = self.call(&key, deadline, request).await?;
+        match answer(reply)? {
+            Ok(pairs) => Ok(pairs.into_iter().next().map(|p| p.value)),
+            Err(KeyErrorClass::Locked(_)) => {
+                let ts = self.timestamp().await?;
+                Box::pin(self.read_at(key, PointReadOptions { ts, from: ReadSource::Leader, own: None })).await
+            }
+            Err(refusal) => Err(unexpected(refusal)),
+        }
+    }
+
+    /// Returns the value of `key` that is visible at `at`.
+    pub(crate) async fn read_at(&self, key: Bytes, at: PointReadOptions) -> Result<Option<Bytes>, Error> {
+        let pairs = self.read_region(vec![key], at, self.deadline()).await?;
+        Ok(pairs.into_iter().next().map(|p| p.value))
+    }
+
+    /// Reads sorted, distinct keys, and returns those that exist, in order.
+    pub(crate) async fn read_many(&self, keys: Vec<Bytes>, at: PointReadOptions) -> Result<Vec<KeyValue>, Error> {
+        let deadline = self.deadline();
+        let is_in_one_region = |first: &Bytes, last: &Bytes| {
+            self.inner.regions.read().locate(first).is_some_and(|route| route.region.range.contains(last))
+        };
+        if !matches!(&keys[..], [first, .., last] if keys.len() > MAX_KEYS || !is_in_one_region(first, last)) {
+            return self.read_region(keys, at, deadline).await;
+        }
+        let groups = self.group(keys, |k| k, deadline).await?;
+        let parts = groups.iter().flat_map(|(_, keys)| keys.chunks(MAX_KEYS));
+        let parts = try_join_all(parts.map(|keys| self.read_region(keys.to_vec(), at, deadline))).await?;
+        Ok(parts.into_iter().flatten().collect())
+    }
+
+    /// Reads keys that are expected to lie in one region. Uses several requests if the region has been split meanwhile.
+    async fn read_region(
+        &self,
+        keys: Vec<Bytes>,
+        PointReadOptions { ts, from, own }: PointReadOptions,
+        deadline: Deadline,
+    ) -> Result<Vec<KeyValue>, Error> {
+        let mut found: Vec<KeyValue> = Vec::new();
+        let mut rest = keys;
+        let mut backoff = Backoff::ROUTING;
+        let mut wait = LockWait::reading_keys(ts);
+        let mut ask_near = from != ReadSource::Leader;
+        while !rest.is_empty() {
+            let route = self.locate(&rest[0], deadline).await?;
+            let inside = rest.partition_point(|k| route.region.range.contains(k)).max(1);
+            let request = GetRequest { keys: rest[..inside].to_vec(), read_ts: ts.0, own, passed: wait.passed() };
+            let near = match std::mem::take(&mut ask_near) && self.own_follower(&route).is_some() {
+                true => Box::pin(self.ask_own(&route, Body::Get(request.clone()), deadline)).await,
+                false => None,
+            };
+            let reply = match near {
+                Some(reply) => reply,
+                None => {
+                    let (request, patience) = (Body::Get(request), backoff.patience());
+                    let attempt = self.attempt_from(&route, from, request, patience, deadline).await;
+                    let Some(reply) = self.settle(attempt, &mut backoff, deadline).await? else { continue };
+                    reply
+                }
+            };
+            match answer(reply)? {
+                Ok(mut pairs) => {
+                    if inside == rest.len() && found.is_empty() {
+                        return Ok(pairs);
+                    }
+                    found.append(&mut pairs);
+                    rest.drain(..inside);
+                    ask_near = from != ReadSource::Leader;
+                }
+                Err(KeyErrorClass::Locked(lock)) => self.clear_lock(&lock, &mut wait, deadline).await?,
+                Err(refusal) => return Err(unexpected(refusal)),
+            }
+        }
+        Ok(found)
+    }
+}
+
+fn answer(reply: Reply) -> Result<Result<Vec<KeyValue>, KeyErrorClass>, Error> {
+    match reply.response.body {
+        Some(kv_response::Body::Get(get)) => Ok(match get.error {
+            Some(error) => Err(KeyErrorClass::from(error)),
+            None => Ok(get.pairs),
+        }),
+        _ => Err(wrong_answer("get")),
+    }
+}
+
+/// Returns the error for a response whose type does not match the request.
+pub(crate) fn wrong_answer(what: &str) -> Error {
+    Error::Corrupt(format!("the answer to a {what} request is of another kind"))
+}
+
+/// Converts a store's key error into the final error for the caller. Kinds that the request should never get become
+/// `Error::Corrupt`.
+pub(crate) fn unexpected(refusal: KeyErrorClass) -> Error {
+    match refusal {
+        KeyErrorClass::Error(error) => error,
+        KeyErrorClass::Locked(lock) => {
+            Error::Corrupt(format!("unexpected lock on key {}", crate::error::abridged(&lock.key)))
+        }
+        KeyErrorClass::CommitTsTooLow(ts) => {
+            Error::Corrupt(format!("unexpected demand for a commit timestamp of {ts}"))
+        }
+        KeyErrorClass::TxnNotFound => Error::Corrupt("unexpected answer: transaction not found".into()),
+    }
+}

@@ -1,0 +1,302 @@
+//! A scan over regions that returns its rows in pages, with the transaction's uncommitted writes merged in.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{FutureExt, channel::oneshot};
+use proto::{
+    KeyRange, Timestamp,
+    wire::{NearestSearch, ScanRequest, ScanResponse, kv_request::Body, kv_response},
+};
+
+use super::{follower_read::ReadSource, snapshot::Snapshot, unexpected, wrong_answer};
+use crate::{
+    Error, ScanChunk,
+    client::{Client, buffer::BufferLookup, commit::spill::SpillReadView, locks::resolver::LockWait, txn},
+    error::KeyErrorClass,
+};
+
+/// The key range and the options of a scan.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ScanOptions {
+    /// The key range to scan.
+    pub range: KeyRange,
+    /// Maximum number of rows to read; 0 means no limit. With `pushdown`, it limits the rows scanned, not those
+    /// returned.
+    pub limit: u64,
+    /// Whether to scan from the end of the range to its start.
+    pub reverse: bool,
+    /// Whether to return only keys, without values. If `pushdown` is set too, the scan returns nothing, and only warms
+    /// the store's columnar cache.
+    pub keys_only: bool,
+    /// The encoded part of the query that the store runs on the scanned rows. If set, each page of results has a
+    /// columnar `chunk` instead of `rows`.
+    pub pushdown: Option<Bytes>,
+    /// With `pushdown`: the intervals of column values that the caller filters by. The store may omit rows with a value
+    /// outside of them.
+    pub wanted: Vec<proto::wire::Interval>,
+    /// With `pushdown`: query operators that a remote store may run on its result before sending it. See
+    /// [`StoreScan::encode`](crate::StoreScan::encode).
+    pub fragment: Bytes,
+    /// Approximate size of one page of results, in bytes; 0 uses the store's default.
+    pub page_bytes: u64,
+    /// Whether to fetch a page only when the caller asks for it, without prefetching. Background jobs set it, so that
+    /// they do no work during their pauses.
+    pub on_demand: bool,
+}
+
+/// One batch of a scan's results. An empty page does not mean that the scan has ended.
+#[derive(Clone, Default)]
+pub struct Page {
+    /// The keys and their values, in the scan's order. Empty for a pushed-down scan.
+    pub rows: Vec<(Bytes, Bytes)>,
+    /// For a pushed-down scan: the columnar result that the store has computed.
+    pub chunk: Option<ScanChunk>,
+    /// The number of rows that were scanned for this page of results.
+    pub row_count: u64,
+}
+
+/// A running scan. The next page of results is fetched while the current one is consumed.
+pub struct Scan {
+    client: Client,
+    snapshot: Snapshot,
+    from: ReadSource,
+    options: ScanOptions,
+    own: Vec<(Bytes, BufferLookup)>,
+    /// The transaction, if it is serializable. The scanned ranges are added to its read set, for validation at commit.
+    reader: Option<Arc<txn::Inner>>,
+    spills: SpillReadView,
+    rest: Option<KeyRange>,
+    left: Option<u64>,
+    changed_after: Timestamp,
+    nearest: Option<Box<NearestSearch>>,
+    fetching: Option<oneshot::Receiver<Result<FetchedPage, Error>>>,
+}
+
+/// One page of scan results as the store returned it, without the transaction's buffered writes.
+struct FetchedPage {
+    /// The key range whose rows are all in this page of results.
+    covered: KeyRange,
+    /// What is left of the scan's range.
+    rest: Option<KeyRange>,
+    response: ScanResponse,
+    chunk: Option<ScanChunk>,
+}
+
+impl Scan {
+    pub(crate) fn new(
+        client: Client,
+        (snapshot, from): (Snapshot, ReadSource),
+        options: ScanOptions,
+        own: Vec<(Bytes, BufferLookup)>,
+        reader: Option<Arc<txn::Inner>>,
+        spills: SpillReadView,
+    ) -> Self {
+        let rest = (!options.range.is_empty()).then(|| options.range.clone());
+        let left = (options.limit > 0).then_some(options.limit);
+        Scan {
+            client,
+            snapshot,
+            from,
+            options,
+            own,
+            reader,
+            spills,
+            rest,
+            left,
+            changed_after: Timestamp::ZERO,
+            nearest: None,
+            fetching: None,
+        }
+    }
+
+    /// Restricts the scan to keys that were written or deleted after `ts`.
+    pub(crate) fn changed_after(self, ts: Timestamp) -> Self {
+        Scan { changed_after: ts, ..self }
+    }
+
+    /// Lets the stores leave out all but about the `search.count` nearest entries of each page, in a forward scan of a
+    /// vector index without a limit. The transaction's buffered writes are all returned.
+    #[must_use]
+    pub fn nearest(self, search: NearestSearch) -> Self {
+        // Each buffered write may replace an entry that the store returns.
+        let count = search.count.saturating_add(u32::try_from(self.own.len()).unwrap_or(u32::MAX));
+        Scan { nearest: Some(Box::new(NearestSearch { count, ..search })), ..self }
+    }
+
+    /// Excludes the scan from a serializable transaction's read set. For rows that are never shown to the user.
+    #[must_use]
+    pub fn untracked(mut self) -> Self {
+        self.reader = None;
+        self
+    }
+
+    /// Returns the next page of results, or `None` at the end of the scan.
+    pub async fn next_page(&mut self) -> Result<Option<Page>, Error> {
+        if self.options.pushdown.is_some() && !self.own.is_empty() {
+            return Err(Error::Corrupt("a scan over the transaction's own writes can't be pushed down".into()));
+        }
+        if self.left == Some(0) {
+            return Ok(None);
+        }
+        let fetched = match self.fetching.take() {
+            Some(fetching) => match fetching.await {
+                Ok(fetched) => fetched?,
+                Err(oneshot::Canceled) => return Err(Error::Unavailable("this node is stopping".into())),
+            },
+            None => {
+                let Some(rest) = self.rest.take() else { return Ok(None) };
+                let read_ts = self.snapshot.get(&self.client).await?;
+                fetch(&self.client, self.request(rest, read_ts), self.from).await?
+            }
+        };
+        if let Some(reader) = &self.reader {
+            reader.has_read(&fetched.covered, self.snapshot.taken().unwrap_or_default())?;
+        }
+        let page = self.page(fetched.covered, fetched.response, fetched.chunk);
+        if let Some(left) = &mut self.left {
+            *left = left.saturating_sub(page.row_count);
+        }
+        self.rest = fetched.rest;
+        self.prefetch();
+        Ok(Some(page))
+    }
+
+    /// Runs a search for no entries, which starts the builds of missing graphs. Returns whether any is not ready yet.
+    pub(in crate::client) async fn awaits_graphs(mut self) -> Result<bool, Error> {
+        let mut is_building = false;
+        while let Some(rest) = self.rest.take() {
+            let page = fetch(&self.client, self.request(rest, Timestamp::ZERO), ReadSource::Leader).await?;
+            (is_building, self.rest) = (is_building || page.response.rows > 0, page.rest);
+        }
+        Ok(is_building)
+    }
+
+    fn request(&self, range: KeyRange, read_ts: Timestamp) -> ScanRequest {
+        // Ask for one extra row per buffered write, because each of them may delete a row that the store returns.
+        let limit = self.left.map_or(0, |left| left + self.own.len() as u64);
+        ScanRequest {
+            range: Some((&range).into()),
+            read_ts: read_ts.0,
+            limit,
+            max_bytes: self.options.page_bytes,
+            reverse: self.options.reverse,
+            keys_only: self.options.keys_only,
+            pushdown: self.options.pushdown.clone().unwrap_or_default(),
+            wanted: self.options.wanted.clone(),
+            fragment: self.options.fragment.clone(),
+            own: self.spills.own(),
+            passed: Vec::new(),
+            changed_after: self.changed_after.0,
+            is_bulk: self.options.on_demand,
+            nearest: self.nearest.clone(),
+        }
+    }
+
+    fn prefetch(&mut self) {
+        if self.left == Some(0) || self.options.on_demand || self.nearest.is_some() {
+            return;
+        }
+        let (Some(rest), Some(read_ts)) = (self.rest.take(), self.snapshot.taken()) else { return };
+        let request = ScanRequest { is_bulk: true, ..self.request(rest, read_ts) };
+        let (client, from) = (self.client.clone(), self.from);
+        let (send, receive) = oneshot::channel();
+        self.fetching = Some(receive);
+        let task = async move {
+            // The send fails if the scan was dropped.
+            let _ = send.send(fetch(&client, request, from).await);
+        };
+        self.client.inner.spawn.spawn_bulk(task.boxed());
+    }
+
+    /// Builds a page of results from the store's rows and the transaction's buffered writes in `covered`.
+    fn page(&self, covered: KeyRange, response: ScanResponse, chunk: Option<ScanChunk>) -> Page {
+        if self.options.pushdown.is_some() {
+            return Page { rows: Vec::new(), chunk, row_count: response.rows };
+        }
+        let mut stored: Vec<(Bytes, Bytes)> = response.pairs.into_iter().map(|p| (p.key, p.value)).collect();
+        if !self.own.is_empty() {
+            stored = self.merge(&covered, stored);
+        }
+        if let Some(left) = self.left {
+            stored.truncate(left as usize);
+        }
+        Page { row_count: stored.len() as u64, rows: stored, chunk: None }
+    }
+
+    fn merge(&self, covered: &KeyRange, stored: Vec<(Bytes, Bytes)>) -> Vec<(Bytes, Bytes)> {
+        let reverse = self.options.reverse;
+        let from = self.own.partition_point(|(key, _)| *key < covered.start);
+        let to = self.own.partition_point(|(key, _)| covered.end.is_empty() || *key < covered.end);
+        let mut own: Vec<&(Bytes, BufferLookup)> = self.own[from..to.max(from)].iter().collect();
+        if reverse {
+            own.reverse();
+        }
+        let before = |a: &Bytes, b: &Bytes| if reverse { a > b } else { a < b };
+        let mut merged = Vec::with_capacity(stored.len() + own.len());
+        let mut own = own.into_iter().peekable();
+        let push_own = |merged: &mut Vec<(Bytes, Bytes)>, (key, own): &(Bytes, BufferLookup)| {
+            if let BufferLookup::Value(value) = own {
+                let value = if self.options.keys_only { Bytes::new() } else { value.clone() };
+                merged.push((key.clone(), value));
+            }
+        };
+        for row in stored {
+            while let Some(write) = own.next_if(|(key, _)| before(key, &row.0)) {
+                push_own(&mut merged, write);
+            }
+            match own.next_if(|(key, _)| *key == row.0) {
+                Some((_, BufferLookup::Unknown)) | None => merged.push(row),
+                Some(write) => push_own(&mut merged, write),
+            }
+        }
+        own.for_each(|write| push_own(&mut merged, write));
+        merged
+    }
+}
+
+/// Fetches one page of results from the first region of the request's range (the last one, for a reverse scan).
+async fn fetch(client: &Client, request: ScanRequest, mut from: ReadSource) -> Result<FetchedPage, Error> {
+    let deadline = client.deadline();
+    let range: KeyRange = request.range.clone().unwrap_or_default().into();
+    let mut wait = LockWait::reading_range(Timestamp(request.read_ts));
+    loop {
+        let body = |part: KeyRange| {
+            let (range, passed) = (Some((&part).into()), wait.passed());
+            Body::Scan(ScanRequest { range, passed, ..request.clone() })
+        };
+        let (part, reply) = client.call_clipped(&range, request.reverse, from, deadline, body).await?;
+        let chunk = reply.chunk;
+        let Some(kv_response::Body::Scan(mut response)) = reply.response.body else {
+            return Err(wrong_answer("scan"));
+        };
+        match response.error.take().map(KeyErrorClass::from) {
+            None => {}
+            Some(KeyErrorClass::Locked(lock)) => {
+                client.clear_lock(&lock, &mut wait, deadline).await?;
+                from = ReadSource::Leader;
+                continue;
+            }
+            Some(refusal) => return Err(unexpected(refusal)),
+        }
+        let (covered, rest) = progress(&range, part, &response, request.reverse);
+        return Ok(FetchedPage { covered, rest, response, chunk });
+    }
+}
+
+/// Returns the part of `range` that a scan response has covered, and the remainder.
+fn progress(range: &KeyRange, part: KeyRange, response: &ScanResponse, reverse: bool) -> (KeyRange, Option<KeyRange>) {
+    let resume = &response.resume_key;
+    let covered = match (response.more, reverse) {
+        (false, _) => part,
+        (true, false) => KeyRange::new(part.start, resume.clone()),
+        (true, true) => KeyRange::new(resume.clone(), part.end),
+    };
+    let rest = if reverse {
+        (covered.start > range.start).then(|| KeyRange::new(range.start.clone(), covered.start.clone()))
+    } else {
+        let done = covered.end.is_empty() || covered.end == range.end;
+        (!done).then(|| KeyRange::new(covered.end.clone(), range.end.clone()))
+    };
+    (covered, rest)
+}

@@ -1,0 +1,356 @@
+//! Tracks the reads of one node's serializable transactions, and checks them against *notices*. A notice lists the
+//! writes of a reordered transaction: one that is serialized before its commit timestamp. `reorder.rs` has the rules.
+//!
+//! A reader first records its key range, and then checks the notices. A new notice is first made visible, and then
+//! checked against the recorded ranges. So of a concurrent read and notice, at least one sees the other.
+//!
+//! Lock order: the tracker's mutex is taken before that of a [`ReadSet`].
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use parking_lot::Mutex;
+use proto::{KeyRange, Timestamp, wire::ReorderRequest};
+
+use super::read_set::{ReadSpans, SpanList};
+
+/// Memory for the reads of committed transactions, in bytes: about 30,000 short transactions. The oldest are evicted.
+const MAX_COMMITTED_BYTES: usize = 8 << 20;
+/// Memory for the writes announced by reordered transactions (`ReorderNotice`), in bytes: enough for a few thousand
+/// small transactions. The limit is low because serializable reads have to search these writes.
+const MAX_NOTICE_BYTES: usize = 1 << 20;
+/// How far a serializable transaction's commit timestamp may lie beyond the last timestamp that its client got from PD,
+/// in milliseconds.
+const HORIZON_MS: u64 = 5000;
+
+/// Returns the highest timestamp at which a client's serializable transactions can commit. `issued` is the last
+/// timestamp that the client got from PD.
+pub(in crate::client) fn commit_horizon(issued: Timestamp) -> Timestamp {
+    Timestamp::new(issued.physical_ms() + HORIZON_MS, 0)
+}
+
+/// The phase of an open serializable transaction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::client) enum Phase {
+    /// The transaction has not started to commit. If it stays read-only, it is serialized at its snapshot.
+    #[default]
+    Reading,
+    /// The transaction reads a safe snapshot (SERIALIZABLE DEFERRABLE), so its reads must never fail. No concurrent
+    /// writer may be placed before that snapshot in the serial order.
+    SafeSnapshot,
+    /// The transaction is committing writes, at a position in the serial order that is not known yet.
+    Committing,
+}
+
+/// The reads of an open transaction.
+#[derive(Debug, Default)]
+pub(in crate::client) struct ReadSet {
+    pub snapshot: Timestamp,
+    pub spans: ReadSpans,
+    pub phase: Phase,
+}
+
+/// The writes of a reordered transaction, as announced to all nodes. The transaction commits at `commit_ts`, but comes
+/// earlier in the serial order: just before `first_change` (`reorder.rs`).
+struct ReorderNotice {
+    first_change: Timestamp,
+    commit_ts: Timestamp,
+    writes: SpanList,
+}
+
+impl ReorderNotice {
+    /// Returns whether a read at `snapshot` ought to see these writes, but cannot. That happens if the writer comes
+    /// before `snapshot` in the serial order, yet commits after `snapshot`.
+    fn is_hidden_from(&self, snapshot: Timestamp) -> bool {
+        (self.first_change..self.commit_ts).contains(&snapshot)
+    }
+
+    fn conflicts_with(&self, reads: &ReadSet) -> bool {
+        match reads.phase {
+            Phase::Reading => self.is_hidden_from(reads.snapshot) && self.writes.overlaps_any(reads.spans.iter()),
+            Phase::SafeSnapshot => self.is_hidden_from(reads.snapshot),
+            Phase::Committing => self.writes.overlaps_any(reads.spans.iter()),
+        }
+    }
+}
+
+#[derive(Default)]
+struct State {
+    /// The reads of open transactions, by start timestamp.
+    open: BTreeMap<Timestamp, Arc<Mutex<ReadSet>>>,
+    /// The reads of committed transactions, by position in the serial order and start timestamp.
+    committed: BTreeMap<(Timestamp, Timestamp), SpanList>,
+    committed_bytes: usize,
+    /// Reads up to this timestamp in the serial order may have been forgotten. All later reads are still tracked.
+    low_water: Timestamp,
+    /// Whether the node has restarted, and has not fetched a timestamp from PD since. The restart has lost the record
+    /// of earlier reads. Until PD's time is known, any of those reads must be assumed to be recent.
+    has_unknown_past: bool,
+    /// How many stores are known to have been removed from the cluster. When this grows, `low_water` is raised, because
+    /// the reads that their nodes had tracked are lost.
+    removed_stores: usize,
+    /// The keys of latest-version reads, which have no timestamp. A background task fetches timestamps from PD to place
+    /// them in the serial order. The first set waits for the request in flight, and the second for the next request.
+    /// `None` if the task is not running.
+    unstamped: Option<[ReadSpans; 2]>,
+    /// The writes announced by transactions that are serialized before their commit timestamp (`reorder.rs`), keyed by
+    /// commit timestamp and start timestamp.
+    notices: BTreeMap<(Timestamp, Timestamp), ReorderNotice>,
+    notice_bytes: usize,
+    /// The highest commit timestamp among the `ReorderNotice`s that were evicted to save memory. A read at an older
+    /// snapshot could conflict with one of them unnoticed.
+    dropped_notices: Timestamp,
+}
+
+impl State {
+    fn knows_reads_from(&self, position: Timestamp) -> bool {
+        !self.has_unknown_past && position > self.low_water
+    }
+
+    fn notices_above(&self, snapshot: Timestamp) -> impl Iterator<Item = &ReorderNotice> {
+        self.notices.range((snapshot.next(), Timestamp::ZERO)..).map(|(_, notice)| notice)
+    }
+
+    fn remember(&mut self, position: Timestamp, start_ts: Timestamp, spans: SpanList) {
+        if spans.is_empty() {
+            return;
+        }
+        self.committed_bytes += spans.weight();
+        self.committed.insert((position, start_ts), spans);
+        while self.committed_bytes > MAX_COMMITTED_BYTES
+            && let Some(((position, _), spans)) = self.committed.pop_first()
+        {
+            self.committed_bytes -= spans.weight();
+            self.low_water = self.low_water.max(position);
+        }
+    }
+
+    fn has_conflict(&self, writer: Timestamp, notice: &ReorderNotice) -> bool {
+        let mut committed = self.committed.range((notice.first_change, Timestamp::ZERO)..);
+        self.open.iter().any(|(start_ts, reads)| *start_ts != writer && notice.conflicts_with(&reads.lock()))
+            || self.unstamped.iter().flatten().any(|spans| notice.writes.overlaps_any(spans.iter()))
+            || committed.any(|(_, spans)| notice.writes.overlaps_any(spans.iter()))
+    }
+
+    /// Makes room for `bytes` more bytes of announced writes (`ReorderNotice`). Evicts the oldest announcements that no
+    /// open transaction needs. Returns `false` if that does not free enough.
+    fn make_room(&mut self, bytes: usize) -> bool {
+        while self.notice_bytes + bytes > MAX_NOTICE_BYTES {
+            let is_needed =
+                |notice: &ReorderNotice| self.open.values().any(|set| notice.is_hidden_from(set.lock().snapshot));
+            let Some((&key, _)) = self.notices.iter().find(|(_, notice)| !is_needed(notice)) else { return false };
+            self.dropped_notices = self.dropped_notices.max(key.0);
+            self.remove_notice(key);
+        }
+        true
+    }
+
+    fn remove_notice(&mut self, key: (Timestamp, Timestamp)) {
+        self.notice_bytes -= self.notices.remove(&key).map_or(0, |notice| notice.writes.weight());
+    }
+}
+
+/// Tracks the reads of this client's serializable transactions, to detect conflicts with reordered transactions of any
+/// node. A reordered transaction comes earlier in the serial order than its commit timestamp (`reorder.rs`).
+#[derive(Default)]
+pub(crate) struct ConflictTracker {
+    state: Mutex<State>,
+    /// The highest commit timestamp that a reordered transaction has announced (`ReorderNotice`). A read at or above it
+    /// misses no such transaction's writes, and so need not lock `state` to check.
+    newest_notice: AtomicU64,
+}
+
+impl ConflictTracker {
+    /// Handles a transaction's request to come earlier in the serial order than its commit timestamp (`reorder.rs`).
+    /// Returns `false` if the transaction's writes may conflict with reads on this node. Otherwise stores the writes,
+    /// so that later reads are checked against them.
+    ///
+    /// A request without writes withdraws the transaction's earlier requests.
+    pub(crate) fn receive(&self, request: ReorderRequest) -> bool {
+        let (writer, commit_ts) = (Timestamp(request.start_ts), Timestamp(request.commit_ts));
+        let mut writes = ReadSpans::default();
+        request.writes.into_iter().for_each(|span| writes.add(&span.into()));
+        let notice =
+            ReorderNotice { first_change: Timestamp(request.first_change_ts), commit_ts, writes: writes.to_list() };
+        let mut state = self.state.lock();
+        if notice.writes.is_empty() {
+            let later = state.notices.range((writer, writer)..).map(|(key, _)| *key);
+            for key in Vec::from_iter(later.filter(|key| key.1 == writer)) {
+                state.remove_notice(key);
+            }
+            return true;
+        }
+        self.newest_notice.fetch_max(commit_ts.0, Ordering::SeqCst);
+        let is_accepted = state.knows_reads_from(notice.first_change)
+            && !state.has_conflict(writer, &notice)
+            && state.make_room(notice.writes.weight());
+        if is_accepted {
+            state.remove_notice((commit_ts, writer));
+            state.notice_bytes += notice.writes.weight();
+            state.notices.insert((commit_ts, writer), notice);
+        }
+        is_accepted
+    }
+
+    /// Registers a serializable transaction before its first read. Returns `false` if `snapshot` is too old, because
+    /// the tracker has evicted concurrent writes that the reads would have to be checked against.
+    pub(in crate::client) fn open(
+        &self,
+        start_ts: Timestamp,
+        reads: &Arc<Mutex<ReadSet>>,
+        snapshot: Timestamp,
+    ) -> bool {
+        let mut state = self.state.lock();
+        let mut set = reads.lock();
+        (set.snapshot, set.phase) = (snapshot, Phase::Reading);
+        state.open.insert(start_ts, Arc::clone(reads));
+        snapshot >= state.dropped_notices
+    }
+
+    /// Unregisters an open transaction. If it may have committed, pass its place in the serial order and its reads as
+    /// `committed`, so that they are remembered. Repeated calls have no effect.
+    pub(in crate::client) fn close(&self, start_ts: Timestamp, committed: Option<(Timestamp, SpanList)>) {
+        let mut state = self.state.lock();
+        if let (Some(_), Some((position, spans))) = (state.open.remove(&start_ts), committed) {
+            state.remember(position, start_ts, spans);
+        }
+    }
+
+    fn has_notice_above(&self, snapshot: Timestamp) -> bool {
+        self.newest_notice.load(Ordering::SeqCst) > snapshot.0
+    }
+
+    /// Returns whether a read of `range` at `snapshot` would violate serializability. That is so if another transaction
+    /// wrote in `range`, and is serialized before the snapshot but commits after it.
+    pub(in crate::client) fn has_hidden_write(&self, snapshot: Timestamp, range: &KeyRange) -> bool {
+        let hides = |notice: &ReorderNotice| {
+            notice.is_hidden_from(snapshot) && notice.writes.overlaps(&range.start, &range.end)
+        };
+        self.has_notice_above(snapshot) && self.state.lock().notices_above(snapshot).any(hides)
+    }
+
+    /// Returns whether reads of `spans` at `snapshot` may have missed a write of a reordered transaction. Such a
+    /// transaction takes a place in the serial order that is earlier than its commit timestamp (`reorder.rs`).
+    pub(in crate::client) fn may_miss_reordered(&self, snapshot: Timestamp, spans: &ReadSpans) -> bool {
+        self.has_notice_above(snapshot) && {
+            let state = self.state.lock();
+            snapshot < state.dropped_notices
+                || state.notices_above(snapshot).any(|notice| notice.writes.overlaps_any(spans.iter()))
+        }
+    }
+
+    /// Records that the newest version of `key` is read without a timestamp. A background task later fetches a
+    /// timestamp from PD, as the read's place in the serial order. Returns `true` if the caller must start that task.
+    pub(in crate::client) fn add_unstamped(&self, key: &[u8]) -> bool {
+        let mut state = self.state.lock();
+        let is_first = state.unstamped.is_none();
+        state.unstamped.get_or_insert_default()[1].add_key(key);
+        is_first
+    }
+
+    /// Sets aside the latest-version reads recorded so far. They have no timestamp, and `stamp` will give them one.
+    /// Call this before requesting that timestamp from PD. Returns `false` if there are no such reads.
+    pub(in crate::client) fn begin_stamp(&self) -> bool {
+        let mut state = self.state.lock();
+        let [mut asked, later] = state.unstamped.take().unwrap_or_default();
+        asked.add_all(&later);
+        let has_reads = asked.iter().next().is_some();
+        state.unstamped = has_reads.then(|| [asked, ReadSpans::default()]);
+        has_reads
+    }
+
+    /// Places the reads set aside by [`Self::begin_stamp`] at the timestamp `position` in the serial order.
+    pub(in crate::client) fn stamp(&self, position: Timestamp) {
+        let mut state = self.state.lock();
+        if let Some(spans) = state.unstamped.as_mut().map(|[asked, _]| std::mem::take(asked)) {
+            state.remember(position, position, spans.to_list());
+        }
+    }
+
+    /// Returns whether no serializable read at or after the timestamp `position` has been forgotten.
+    pub(in crate::client) fn knows_reads_from(&self, position: Timestamp) -> bool {
+        self.state.lock().knows_reads_from(position)
+    }
+
+    /// Records that the serializable reads of another node are unknown, because it was removed or does not answer. That
+    /// node may have read anything until a few seconds after the timestamp `issued`. So no transaction can be reordered
+    /// to before that time.
+    pub(in crate::client) fn lose_reads(&self, issued: Timestamp) {
+        let mut state = self.state.lock();
+        state.low_water = state.low_water.max(commit_horizon(issued));
+    }
+
+    /// Records that the node has restarted, so that the reads of its earlier transactions are unknown.
+    pub(crate) fn note_restart(&self) {
+        self.state.lock().has_unknown_past = true;
+    }
+
+    /// Records the first timestamp that this process got from PD. After a restart, it tells how recent the previous
+    /// process's forgotten reads can be.
+    pub(in crate::client) fn note_first_timestamp(&self, ts: Timestamp) {
+        let mut state = self.state.lock();
+        if std::mem::take(&mut state.has_unknown_past) {
+            state.low_water = state.low_water.max(commit_horizon(ts));
+        }
+    }
+
+    /// Returns whether the tracker already knows that at least `stores` stores were removed from the cluster. See
+    /// [`Self::note_removed`].
+    pub(in crate::client) fn knows_removed(&self, stores: usize) -> bool {
+        self.state.lock().removed_stores >= stores
+    }
+
+    /// Records that `stores` stores in total had been removed from the cluster by the timestamp `issued`. The
+    /// serializable reads of their nodes count as unknown (see `lose_reads`).
+    pub(in crate::client) fn note_removed(&self, stores: usize, issued: Timestamp) {
+        self.lose_reads(issued);
+        self.state.lock().removed_stores = stores;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn notice(first_change_ts: u64, commit_ts: u64) -> ReorderRequest {
+        ReorderRequest { start_ts: 1, first_change_ts, commit_ts, writes: vec![(&KeyRange::new("k", "l")).into()] }
+    }
+
+    #[test]
+    fn forgotten_reads_refuse_every_notice_that_they_could_concern() {
+        let (tracker, mut spans) = (ConflictTracker::default(), ReadSpans::default());
+        spans.add_key(&[b'a'; 50_000]);
+        for ts in (10..200).map(Timestamp) {
+            tracker.open(ts, &Arc::default(), ts);
+            tracker.close(ts, Some((ts, spans.to_list())));
+        }
+        assert_eq!((tracker.receive(notice(20, 300)), tracker.receive(notice(190, 300))), (false, true));
+    }
+
+    #[test]
+    fn a_restarted_node_refuses_until_its_predecessor_cannot_commit() {
+        let (tracker, horizon) = (ConflictTracker::default(), commit_horizon(Timestamp(10)).0);
+        tracker.note_restart();
+        assert!(!tracker.receive(notice(horizon + 1, horizon + 2)));
+        tracker.note_first_timestamp(Timestamp(10));
+        assert!(!tracker.receive(notice(horizon, horizon + 2)));
+        assert!(tracker.receive(notice(horizon + 1, horizon + 2)));
+    }
+
+    #[test]
+    fn a_notice_stays_while_a_snapshot_needs_it_unless_it_is_withdrawn() {
+        let (tracker, reader, all) = (ConflictTracker::default(), Timestamp(10), KeyRange::default());
+        tracker.open(reader, &Arc::default(), reader);
+        assert!((10..20_000).all(|ts| tracker.receive(notice(ts, ts + 1))));
+        assert!(tracker.has_hidden_write(reader, &all));
+        assert!(tracker.may_miss_reordered(Timestamp(5), &ReadSpans::default()));
+        assert!(!tracker.open(Timestamp(11), &Arc::default(), Timestamp(11)));
+        tracker.receive(ReorderRequest { start_ts: 1, ..Default::default() });
+        assert!(!tracker.has_hidden_write(reader, &all));
+    }
+}

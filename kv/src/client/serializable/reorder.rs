@@ -1,0 +1,111 @@
+//! Commits a serializable transaction whose reads are out of date, by giving it an earlier place in the serial order.
+//!
+//! Every serializable transaction has a *position* in the serial order. For a reader it is its snapshot. For a writer
+//! it is its commit timestamp, at which its reads were validated. If validation finds changes, the writer may take the
+//! position just before the first of them. This is the time-warp commit of Diegues and Romano (PPoPP 2014), except that
+//! the versions keep their real timestamp, so other isolation levels, caches and followers are unaffected.
+//!
+//! ```text
+//!   snapshot ────────── first change ─────────────── commit_ts
+//!                      ▲ │◄─────────────────────────►│  no transaction with a position in this interval
+//!                  position                             may read or write the reordered transaction's keys
+//! ```
+//!
+//! The order of positions is serial if every dependency points forward. For a reordered transaction T:
+//!
+//! 1. **T's reads** are unchanged up to its position. The reads of its constraint checks at later snapshots, and the
+//!    keys that it writes, are validated from its position up to its commit. So everything that T has read or
+//!    overwritten precedes it.
+//! 2. **A transaction that sees or overwrites T's writes** has a snapshot or position at or above T's commit timestamp.
+//! 3. **A transaction that misses T's writes** must precede T. Before T commits, it sends every node a *notice* with
+//!    its writes. The node's [`ConflictTracker`](super::conflicts::ConflictTracker) refuses the notice if they were
+//!    read by a transaction whose position is unknown, or at or above the first change. Otherwise it stores the notice.
+//!    A later read of those keys from a snapshot between the first change and the commit fails. An older snapshot may
+//!    read them, but its transaction can no longer write: it is validated above T's commit timestamp, and is not
+//!    reordered.
+//! 4. **A transaction whose writes T has missed** commits at or above the first change. By rule 3, it is not reordered
+//!    before T's commit timestamp.
+//!
+//! Rule 3 refuses PostgreSQL's dangerous structure: two consecutive rw-antidependencies whose last transaction commits
+//! first (Ports and Grittner, VLDB 2012). A position lies between its transaction's start and end, so the order also
+//! follows real time.
+//!
+//! Rows that are read under locks are recorded before the locks are released. A release, like any later read, keeps T
+//! from committing at the timestamp of its notice: T then takes another one, and sends another notice.
+//!
+//! Reads are tracked on the node that runs their transaction, so they cost no message and survive leader changes,
+//! splits and merges. Missing information prevents the reordering: a node that does not answer, has restarted, was
+//! removed, or has evicted old reads.
+
+use futures::future::try_join;
+use proto::{
+    KeyRange, StoreId, Timestamp,
+    wire::{Mutation, ReorderRequest, StoreState, kv_request::Body, kv_response},
+};
+
+use super::{tracked_reads::TrackedReads, validate::Validation};
+use crate::{
+    Error,
+    client::{Client, route::Deadline},
+};
+
+impl Client {
+    /// Validates the reads in `spans`. If they have changed, tries to serialize the transaction before the first
+    /// change. Fails with [`Error::ReadConflict`] if that is not possible either.
+    pub(in crate::client) async fn validate_or_reorder(
+        &self,
+        (spans, tracked): (&[KeyRange], &TrackedReads),
+        mutations: &[Mutation],
+        validation: Validation,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        let Some((first_change, key)) = self.first_change(spans, validation, deadline).await? else { return Ok(()) };
+        let (mut writes, mut unchanged) = (tracked.spilled.clone(), tracked.checked.clone());
+        mutations.iter().for_each(|mutation| writes.add_key(&mutation.key));
+        unchanged.add_all(&writes);
+        let (unchanged, from_position) = (unchanged.take(), Validation { snapshot: first_change.prev(), ..validation });
+        let validated = self.validate_reads(&unchanged, from_position, deadline);
+        let ((), members) = try_join(validated, self.members()).await?;
+        let notice = ReorderRequest {
+            start_ts: validation.start_ts.0,
+            first_change_ts: first_change.0,
+            commit_ts: validation.at.0,
+            writes: writes.take().iter().map(Into::into).collect(),
+        };
+        match self.inner.conflicts.knows_reads_from(first_change) && self.send_notice(members, notice).await {
+            true => Ok(()),
+            false => Err(Error::ReadConflict { key }),
+        }
+    }
+
+    /// Returns the stores that have not been removed from the cluster. Also reports newly removed stores to the
+    /// conflict tracker, because their nodes can no longer be asked what they have read.
+    async fn members(&self) -> Result<Vec<StoreId>, Error> {
+        let stores = self.inner.pd.stores().await?.into_iter().filter_map(|status| status.store);
+        let (removed, members): (Vec<_>, Vec<_>) = stores.partition(|store| store.state() == StoreState::Removed);
+        if !self.inner.conflicts.knows_removed(removed.len()) {
+            self.inner.conflicts.note_removed(removed.len(), self.timestamp().await?);
+        }
+        Ok(members.iter().map(|store| StoreId(store.id)).collect())
+    }
+
+    /// Sends a transaction's writes to all `members`, and asks to place it earlier in the serial order than its commit
+    /// timestamp. Returns whether all accept. If not, the transaction cannot commit, so this withdraws the request: it
+    /// would make readers fail needlessly.
+    async fn send_notice(&self, members: Vec<StoreId>, notice: ReorderRequest) -> bool {
+        let (count, start_ts, commit_ts) = (members.len(), notice.start_ts, Timestamp(notice.commit_ts));
+        let answers = self.ask_stores(members, Body::Reorder(notice)).await;
+        if answers.len() < count {
+            // A node has not answered. Disable reordering for a few seconds, so that other commits do not wait for the
+            // same node.
+            self.inner.conflicts.lose_reads(commit_ts);
+        }
+        let accepts = |answer: &kv_response::Body| matches!(answer, kv_response::Body::Reorder(said) if said.accepted);
+        let accepted = Vec::from_iter(answers.iter().filter(|(_, answer)| accepts(answer)).map(|(store, _)| *store));
+        if accepted.len() == count {
+            return true;
+        }
+        self.ask_stores(accepted, Body::Reorder(ReorderRequest { start_ts, ..Default::default() })).await;
+        false
+    }
+}

@@ -1,0 +1,178 @@
+//! Records a serializable transaction's reads in the conflict tracker, and gives them a position in the serial order
+//! when the transaction ends.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::FutureExt;
+use parking_lot::Mutex;
+use proto::{KeyRange, Timestamp};
+
+use super::{
+    conflicts::{Phase, ReadSet, commit_horizon},
+    read_set::{ReadSpans, span_of},
+};
+use crate::{
+    Error,
+    client::{Client, Txn},
+    planted::Planted,
+};
+
+/// The pause between the requests to PD that fetch timestamps for latest-version reads (`track_latest_read`). All reads
+/// within one pause share a timestamp.
+const STAMP_PAUSE: Duration = Duration::from_millis(10);
+
+/// The read set of one serializable transaction, registered with the node's conflict tracker. If it is dropped without
+/// [`TrackedReads::end`], the tracker assumes that the transaction has committed.
+pub(crate) struct TrackedReads {
+    client: Client,
+    start_ts: Timestamp,
+    set: Arc<Mutex<ReadSet>>,
+    /// The key ranges that constraint checks have read. These checks use a newer snapshot than the transaction's own,
+    /// and rely on row locks to keep the rows unchanged until the commit.
+    pub(in crate::client) checked: ReadSpans,
+    /// The key ranges of the writes that the transaction sent to the stores before its commit. Filled in at commit.
+    pub(in crate::client) spilled: ReadSpans,
+    /// Whether the transaction may still commit if its reads have changed, by taking an earlier place in the serial
+    /// order (`reorder.rs`).
+    pub(in crate::client) may_reorder: bool,
+}
+
+impl TrackedReads {
+    /// Registers a serializable transaction with the node's conflict tracker. Returns `None` if the tracker has already
+    /// evicted writes that are concurrent with `start_ts`. The transaction must then begin again.
+    pub(in crate::client) fn open(client: Client, start_ts: Timestamp) -> Option<Box<Self>> {
+        let (set, checked, spilled) = Default::default();
+        let reads = Box::new(TrackedReads { client, start_ts, set, checked, spilled, may_reorder: true });
+        reads.set_snapshot(start_ts).then_some(reads)
+    }
+
+    /// Sets the transaction's snapshot; call it before the first read. Returns `false` if the conflict tracker has
+    /// already evicted writes that are concurrent with `snapshot`. The caller must then take a newer one.
+    pub(in crate::client) fn set_snapshot(&self, snapshot: Timestamp) -> bool {
+        self.client.inner.conflicts.open(self.start_ts, &self.set, snapshot)
+    }
+
+    /// Adds a read of `range` at `read_ts` to the read set. `read_ts` is `None` for a new snapshot whose timestamp is
+    /// not fetched yet.
+    ///
+    /// Fails with [`Error::ReadConflict`] if the read would miss a write of a transaction that precedes this one in the
+    /// serial order.
+    pub(in crate::client) fn add(&mut self, range: &KeyRange, read_ts: Option<Timestamp>) -> Result<(), Error> {
+        let mut set = self.set.lock();
+        let snapshot = set.snapshot;
+        if read_ts.is_none_or(|ts| ts > snapshot) {
+            self.checked.add(range);
+            return Ok(());
+        }
+        set.spans.add(range);
+        drop(set);
+        match self.client.inner.conflicts.has_hidden_write(snapshot, range) && !self.client.has(Planted::IgnoreNotices)
+        {
+            true => Err(Error::ReadConflict { key: range.start.clone() }),
+            false => Ok(()),
+        }
+    }
+
+    /// Adds a read of `key` to the read set; see `add`.
+    pub(in crate::client) fn add_key(&mut self, key: &[u8], read_ts: Option<Timestamp>) -> Result<(), Error> {
+        self.add(&span_of(key), read_ts)
+    }
+
+    /// Adds rows that were read under row locks to the read set. Call it before the locks are released.
+    pub(in crate::client) fn add_locked<'k>(&self, keys: impl Iterator<Item = &'k Bytes>) {
+        let mut set = self.set.lock();
+        keys.for_each(|key| set.spans.add_key(key));
+    }
+
+    /// Removes `key` from the read set, because its prewrite checks it for changes anyway. See [`ReadSpans::forget`].
+    pub(in crate::client) fn forget(&self, key: &Bytes) {
+        self.set.lock().spans.forget(key);
+    }
+
+    /// Returns whether the transaction has read `key` at its own snapshot, alone or as part of a range.
+    pub(in crate::client) fn contains(&self, key: &Bytes) -> bool {
+        self.set.lock().spans.contains(key)
+    }
+
+    /// Records that the transaction starts to commit its writes. Returns the key ranges it has read, for validation.
+    pub(in crate::client) fn begin_commit(&mut self) -> ReadSpans {
+        let mut set = self.set.lock();
+        let (spans, snapshot) = (set.spans.clone(), set.snapshot);
+        set.phase = Phase::Committing;
+        set.spans.add_all(&self.checked);
+        set.spans.add_all(&self.spilled);
+        drop(set);
+        self.may_reorder &= !self.client.inner.conflicts.may_miss_reordered(snapshot, &spans);
+        spans
+    }
+
+    /// Reports the transaction's end to the node's conflict tracker. `position` is its commit timestamp, or an upper
+    /// bound on it. `None` means that the transaction will never commit.
+    pub(in crate::client) fn end(&self, position: Option<Timestamp>) {
+        let position = position.filter(|_| !self.client.has(Planted::ForgetCommittedReads));
+        let committed = position.map(|position| (position, self.set.lock().spans.to_list()));
+        self.client.inner.conflicts.close(self.start_ts, committed);
+    }
+}
+
+impl Drop for TrackedReads {
+    fn drop(&mut self) {
+        // If the conflict tracker still holds a reference, `end` was not called. Assume that the transaction has
+        // committed.
+        if Arc::strong_count(&self.set) > 1 {
+            let ReadSet { snapshot, phase, .. } = *self.set.lock();
+            let last_timestamp = || self.client.inner.recent.lock().0;
+            self.end(Some(if phase == Phase::Committing { commit_horizon(last_timestamp()) } else { snapshot }));
+        }
+    }
+}
+
+impl Txn {
+    /// Adds `keys` to a serializable transaction's read set, as if it had just read them. Can fail with
+    /// [`Error::ReadConflict`], like a real read.
+    pub fn track_reads(&self, keys: &[Bytes]) -> Result<(), Error> {
+        let mut state = self.inner.state.lock();
+        let Some(reads) = &mut state.reads else { return Ok(()) };
+        keys.iter().try_for_each(|key| reads.add_key(key, self.read_ts_taken()))
+    }
+
+    /// Forbids placing this serializable transaction earlier in the serial order than its commit timestamp. It then
+    /// fails if any of its reads has changed. Use this for writes that affect readers of other keys, such as a schema
+    /// change.
+    pub fn keep_commit_order(&self) {
+        if let Some(reads) = &mut self.inner.state.lock().reads {
+            reads.may_reorder = false;
+        }
+    }
+
+    /// Turns a serializable transaction's snapshot into a safe snapshot: its reads can no longer fail with
+    /// [`Error::ReadConflict`], and conflicting writers fail instead. Returns `false` if it is too late, because such a
+    /// writer has already been allowed to commit.
+    pub fn make_snapshot_safe(&self) -> bool {
+        let state = self.inner.state.lock();
+        let Some(reads) = &state.reads else { return true };
+        reads.set.lock().phase = Phase::SafeSnapshot;
+        !self.client().inner.conflicts.has_hidden_write(self.first_snapshot(), &KeyRange::default())
+    }
+}
+
+impl Client {
+    /// Records a serializable read of `key` by [`Client::get_latest`]; call it before the read. That read has no
+    /// timestamp, so a background task fetches a timestamp from PD to place it in the serial order.
+    pub fn track_latest_read(&self, key: &[u8]) {
+        if !self.inner.conflicts.add_unstamped(key) {
+            return;
+        }
+        let client = self.clone();
+        let task = async move {
+            while client.inner.conflicts.begin_stamp() {
+                if let Ok(position) = client.timestamp().await {
+                    client.inner.conflicts.stamp(position);
+                }
+                client.inner.clock.sleep(STAMP_PAUSE).await;
+            }
+        };
+        self.inner.spawn.spawn(task.boxed());
+    }
+}

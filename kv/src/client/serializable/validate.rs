@@ -1,0 +1,152 @@
+//! Validation: asks the leaders whether a serializable transaction's reads are still unchanged.
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use proto::{
+    KeyRange, RegionId, Timestamp,
+    wire::{ValidateRequest, kv_request::Body, kv_response},
+};
+
+use crate::{
+    Error,
+    client::{
+        Client,
+        backoff::Backoff,
+        locks::resolver::LockWait,
+        read::{unexpected, wrong_answer},
+        route::Deadline,
+    },
+    error::KeyErrorClass,
+};
+
+/// Maximum number of regions validated in parallel.
+const MAX_PARALLEL: usize = 16;
+/// Maximum number of retries when a younger transaction's lock blocks the validation of reads: about 800 ms in total.
+/// The limit applies only if the validating transaction holds locks itself, and so could deadlock.
+const ROUNDS: u32 = 25;
+/// Maximum number of retries when an older transaction's lock blocks the validation of reads: about 30 ms in total. It
+/// is lower than `ROUNDS`, so that of two transactions that block each other, the younger one fails first.
+const ROUNDS_FOR_OLDER: u32 = 5;
+
+/// The parameters for checking that a serializable transaction's reads are unchanged at its commit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Validation {
+    /// The start timestamp of the transaction whose reads are validated.
+    pub(crate) start_ts: Timestamp,
+    /// The snapshot that the transaction has read.
+    pub(crate) snapshot: Timestamp,
+    /// The intended commit timestamp.
+    pub(crate) at: Timestamp,
+    /// Whether the transaction has prewritten locks. Others may then wait for it, so its own waits must be bounded.
+    pub(crate) holds_locks: bool,
+}
+
+impl Client {
+    /// Fails with [`Error::ReadConflict`] if another transaction has changed `spans` (sorted, disjoint) after the
+    /// snapshot, up to `at`.
+    pub(crate) async fn validate_reads(
+        &self,
+        spans: &[KeyRange],
+        validation: Validation,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        let parts = self.by_region(spans, deadline).await?;
+        let one = |part| self.validate_part(part, validation, false, deadline);
+        stream::iter(parts).map(one).buffer_unordered(MAX_PARALLEL).map_ok(|_| ()).try_collect::<()>().await
+    }
+
+    /// Returns the commit timestamp and key of the earliest change to `spans` after the snapshot, or `None` if nothing
+    /// has changed. Fails with [`Error::ReadConflict`] if another transaction's lock blocks the search for too long.
+    pub(in crate::client) async fn first_change(
+        &self,
+        spans: &[KeyRange],
+        validation: Validation,
+        deadline: Deadline,
+    ) -> Result<Option<(Timestamp, Bytes)>, Error> {
+        let parts = self.by_region(spans, deadline).await?;
+        let one = |part| self.validate_part(part, validation, true, deadline);
+        let changes: Vec<_> = stream::iter(parts).map(one).buffer_unordered(MAX_PARALLEL).try_collect().await?;
+        Ok(changes.into_iter().flatten().min())
+    }
+
+    /// Splits spans at the cached region boundaries, and groups them by region.
+    async fn by_region(&self, spans: &[KeyRange], deadline: Deadline) -> Result<Vec<Vec<KeyRange>>, Error> {
+        let mut parts: Vec<(RegionId, Vec<KeyRange>)> = Vec::new();
+        for span in spans {
+            let mut rest = Some(span.clone());
+            while let Some(span) = rest.take() {
+                let route = self.locate(&span.start, deadline).await?;
+                let Some(piece) = route.region.range.intersect(&span) else { break };
+                rest = behind(&span, &piece);
+                match parts.last_mut() {
+                    Some((region, part)) if *region == route.region.id => part.push(piece),
+                    _ => parts.push((route.region.id, vec![piece])),
+                }
+            }
+        }
+        Ok(parts.into_iter().map(|(_, part)| part).collect())
+    }
+
+    /// Validates spans that are expected to lie in one region. Uses several requests if the region has been split
+    /// meanwhile.
+    async fn validate_part(
+        &self,
+        mut spans: Vec<KeyRange>,
+        validation: Validation,
+        find_first: bool,
+        deadline: Deadline,
+    ) -> Result<Option<(Timestamp, Bytes)>, Error> {
+        let Validation { start_ts, snapshot, mut at, .. } = validation;
+        let (mut backoff, mut first_change) = (Backoff::ROUTING, None);
+        let (mut wait, mut rounds) = (LockWait::on_keys(), 0);
+        while let Some(first) = spans.first() {
+            let route = self.locate(&first.start, deadline).await?;
+            let pieces: Vec<KeyRange> = spans.iter().map_while(|span| route.region.range.intersect(span)).collect();
+            let asked = pieces.iter().map(Into::into).collect();
+            let request = ValidateRequest {
+                spans: asked,
+                start_ts: start_ts.0,
+                at_ts: at.0,
+                snapshot_ts: snapshot.0,
+                find_first,
+            };
+            let attempt = self.attempt(&route, Body::Validate(request), backoff.patience(), deadline).await;
+            let Some(reply) = self.settle(attempt, &mut backoff, deadline).await? else { continue };
+            let Some(kv_response::Body::Validate(response)) = reply.response.body else {
+                return Err(wrong_answer("validation"));
+            };
+            if let Some(change) = response.first_change {
+                let changed_at = Timestamp(change.conflict_commit_ts);
+                (at, first_change) = (changed_at.prev(), Some((changed_at, change.key)));
+            }
+            match response.error.map(KeyErrorClass::from) {
+                None if response.resume_key.is_empty() => {
+                    let done = pieces.len();
+                    let cut = pieces.last().and_then(|last| behind(&spans[done - 1], last));
+                    spans.drain(..done);
+                    spans.splice(..0, cut);
+                }
+                None => {
+                    let from = KeyRange::new(response.resume_key, "");
+                    spans = spans.iter().filter_map(|span| span.intersect(&from)).collect();
+                }
+                Some(KeyErrorClass::Locked(lock)) => {
+                    rounds += 1;
+                    let patience = if lock.start_ts < start_ts.0 { ROUNDS_FOR_OLDER } else { ROUNDS };
+                    if validation.holds_locks && rounds > patience {
+                        return Err(Error::ReadConflict { key: lock.key });
+                    }
+                    self.clear_lock(&lock, &mut wait, deadline).await?;
+                }
+                Some(refusal) => return Err(unexpected(refusal)),
+            }
+        }
+        Ok(first_change)
+    }
+}
+
+/// Returns the part of `span` after its prefix `piece`, or `None` if nothing is left.
+fn behind(span: &KeyRange, piece: &KeyRange) -> Option<KeyRange> {
+    let rest = KeyRange::new(piece.end.clone(), span.end.clone());
+    (!piece.end.is_empty() && !rest.is_empty()).then_some(rest)
+}

@@ -1,0 +1,177 @@
+//! Fills the row cache in the background after reads have missed it.
+//!
+//! ```text
+//!   read ── miss ──► queue ──► one blocking task ──► read-ahead in the index, then the segments of the missed keys
+//! ```
+//!
+//! The cache is loaded in segments (small key ranges). Loading one costs as much as ten uncached reads, so no request
+//! waits for it. Loading in key order is far cheaper per row than loading after each miss. So while the cache has spare
+//! memory, each miss also reads ahead several segments, like InnoDB's read-ahead.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use bytes::Bytes;
+use proto::{KeyRange, Timestamp, keyspace};
+use raftstore::{RegionSnapshot, Target};
+
+use super::Caches;
+use crate::{
+    RegionStore,
+    row_cache::{LARGEST_VALUE_BYTES, Segment},
+    service::{Call, Inner},
+};
+
+/// Maximum number of queued misses. Further ones are dropped: a frequently read key will miss again.
+const MAX_QUEUED: usize = 64;
+/// Maximum number of cache misses of one request that may cause keys to be loaded into the row cache.
+pub(in crate::service) const MISSES_OF_A_REQUEST: usize = 4;
+/// The number of row cache segments that are read ahead for one miss: about a millisecond of work.
+const READ_AHEAD_SEGMENTS: usize = 32;
+/// Maximum number of segments (key ranges) that one miss loads into the row cache. It is high because a scan may have
+/// stepped over very many deleted rows, and all of them should be cached.
+const MAX_SEGMENTS: usize = 2048;
+
+/// Keys that a read has not found in the row cache.
+struct CacheMiss {
+    target: Target,
+    first: Bytes,
+    last: Bytes,
+    /// The timestamp of the scan that missed, or zero for a point read. Keys deleted long before it are not cached.
+    read_ts: Timestamp,
+    /// Whether a follower read has missed. Other misses are loaded only while this store leads the region.
+    is_follower: bool,
+}
+
+impl CacheMiss {
+    /// Returns a snapshot from which the missed keys can be loaded.
+    fn snapshot(&self, store: &dyn RegionStore) -> Option<RegionSnapshot> {
+        match self.is_follower {
+            true => store.past_snapshot(&self.target, Timestamp::ZERO),
+            false => store.try_snapshot(&self.target)?.ok(),
+        }
+    }
+}
+
+/// The row cache misses of a store whose keys are still to be loaded, oldest first.
+#[derive(Default)]
+pub(in crate::service) struct FillQueue {
+    misses: VecDeque<CacheMiss>,
+    /// Whether a task is draining the queue.
+    has_task: bool,
+}
+
+impl Call<'_> {
+    /// Queues the rows of a point read for loading into the row cache, unless they are cached or too large. `rows` has
+    /// each key with the length of its value.
+    pub(in crate::service) fn cache_rows<'r>(&self, rows: impl Iterator<Item = (&'r Bytes, usize)>) {
+        let small = rows.filter(|(_, bytes)| *bytes <= LARGEST_VALUE_BYTES);
+        small.take(MISSES_OF_A_REQUEST).for_each(|(key, _)| self.cache_span(key, key, Timestamp::ZERO));
+    }
+
+    /// Queues the keys from `first` to `last` to be loaded into the row cache, after a short scan has read them from
+    /// the engine.
+    pub(in crate::service) fn cache_span(&self, first: &[u8], last: &[u8], read_ts: Timestamp) {
+        self.inner.queue_fill(self.target, (first, last), read_ts, false);
+    }
+}
+
+impl Inner {
+    /// Queues the keys around `key` to be loaded into the row cache from this store's follower replica.
+    pub(in crate::service) fn cache_for_follower(&self, target: Target, key: &[u8]) {
+        self.queue_fill(target, (key, key), Timestamp::ZERO, true);
+    }
+
+    fn queue_fill(&self, target: Target, (first, last): (&[u8], &[u8]), read_ts: Timestamp, is_follower: bool) {
+        let cache = self.caches.rows.read();
+        let Some(first) = cache.first_missing(first, last).filter(|_| cache.admits_miss()) else { return };
+        drop(cache);
+        let mut queue = self.caches.fills.lock();
+        if queue.misses.len() < MAX_QUEUED {
+            let last = Bytes::copy_from_slice(last);
+            queue.misses.push_back(CacheMiss { target, first, last, read_ts, is_follower });
+        }
+        if !std::mem::replace(&mut queue.has_task, true) {
+            drop(queue);
+            let (caches, store) = (Arc::clone(&self.caches), Arc::clone(&self.store));
+            self.spawn.offload(Box::new(move || drain(&caches, &*store)));
+        }
+    }
+}
+
+fn drain(caches: &Caches, store: &dyn RegionStore) {
+    let next = || {
+        let mut queue = caches.fills.lock();
+        queue.has_task = !queue.misses.is_empty();
+        queue.misses.pop_front()
+    };
+    while let Some(miss) = next() {
+        caches.rebalance();
+        let region = match miss.is_follower {
+            true => store.past_region(&miss.target, Timestamp::ZERO),
+            false => store.leased(&miss.target),
+        };
+        if let Some(region) = region {
+            let fill = CacheFill { caches, store, miss: &miss, region: &region.range };
+            fill.read_ahead();
+            fill.missed_keys();
+        }
+    }
+}
+
+/// The state for loading the keys of one cache miss into the row cache. Engine errors are ignored here, because reads
+/// of those keys report them.
+struct CacheFill<'a> {
+    caches: &'a Caches,
+    store: &'a dyn RegionStore,
+    miss: &'a CacheMiss,
+    region: &'a KeyRange,
+}
+
+impl CacheFill<'_> {
+    /// Prefetches neighbouring rows into the row cache while it has spare memory. Starts at the beginning of the
+    /// uncached range around the missed key, and stays within that key's index.
+    fn read_ahead(&self) -> Option<()> {
+        let (cache, first) = (&self.caches.rows, &self.miss.first);
+        let (space, table, index, _) = keyspace::split_prefix(first)?;
+        let bounds = keyspace::index_range(space, table, index).intersect(self.region)?;
+        let mut start = cache.read().gap_before(first)?.intersect(&bounds)?.start;
+        for _ in 0..READ_AHEAD_SEGMENTS {
+            let cache = cache.read();
+            cache.first_missing(&start, &start).filter(|_| cache.has_spare_room() && bounds.contains(&start))?;
+            drop(cache);
+            start = self.segment_from(start).filter(|end| !end.is_empty())?;
+        }
+        Some(())
+    }
+
+    fn missed_keys(&self) -> Option<()> {
+        let (cache, CacheMiss { first, last, .. }) = (&self.caches.rows, self.miss);
+        let missed = cache.read().first_missing(first, last)?;
+        let mut start = self.start_around(&missed).unwrap_or(missed);
+        for _ in 0..MAX_SEGMENTS {
+            let end = self.segment_from(start).filter(|end| !end.is_empty() && end <= last)?;
+            start = cache.read().first_missing(&end, last)?;
+        }
+        Some(())
+    }
+
+    /// Returns the key at which a new cache segment should start, so that `key` falls about in its middle.
+    fn start_around(&self, key: &Bytes) -> Option<Bytes> {
+        let cache = self.caches.rows.read();
+        let (gap, most_rows) = (cache.gap_before(key)?.intersect(self.region)?, cache.limits().rows);
+        drop(cache);
+        let snapshot = self.miss.snapshot(self.store)?;
+        Segment::start_in(&*snapshot.engine, &gap, most_rows).ok()
+    }
+
+    /// Loads one segment from `start` on into the row cache, and returns its end key.
+    fn segment_from(&self, start: Bytes) -> Option<Bytes> {
+        let mut cache = self.caches.rows.write();
+        let ((watch, gap), most_rows) = (cache.watch(start), cache.limits().rows);
+        drop(cache);
+        let segment = self.miss.snapshot(self.store).and_then(|snapshot| {
+            Segment::read(&*snapshot.engine, &gap.intersect(&snapshot.region.range)?, most_rows).ok()?
+        });
+        self.caches.rows.write().offer(watch, segment, self.miss.read_ts)
+    }
+}

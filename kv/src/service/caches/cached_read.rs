@@ -1,0 +1,153 @@
+//! Reads that this node's own gateway makes in the row cache, by a function call instead of a request.
+//!
+//! Such a read takes the steps of a leader read or of a follower read. Wherever those would wait or use the engine, it
+//! gives up, and the client sends an ordinary request.
+//!
+//! A follower may use the cache because the cache follows every write of the engine before that counts as applied.
+//! The cache may be ahead of the read's timestamp. It then has a lock or a newer version of a changed key, and does not
+//! answer for that key.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+use bytes::Bytes;
+use proto::{KeyRange, Region, Timestamp};
+
+use super::cache_fill::MISSES_OF_A_REQUEST;
+use crate::{
+    CachedPage, CachedRead, PackedRows,
+    concurrency::{ConcurrencyManager, InFlight},
+    packed,
+    planted::Planted,
+    row_cache::{SHORT_SCAN_ROWS, ScanStop},
+    service::Service,
+};
+
+/// A page of a scan ends once it has this many bytes.
+const PAGE_BYTES: usize = 256 << 10;
+/// The initial capacity of a page's buffer: a few dozen index entries.
+const FIRST_BYTES: usize = 1024;
+
+/// Counts the reads that the row cache has answered without a request, since the store started.
+#[derive(Debug, Default)]
+pub struct CachedReadCounts {
+    /// Reads by keys and scans, in regions that this store leads.
+    pub leader_reads: AtomicU64,
+    /// Reads by keys, as a follower.
+    pub follower_gets: AtomicU64,
+    /// Scans, as a follower.
+    pub follower_scans: AtomicU64,
+}
+
+impl Service {
+    /// Returns the values of `keys` in their order, or `None` unless the row cache knows them all.
+    pub fn get_cached(&self, read: CachedRead, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
+        let region = self.begin_cached(read, |writes| writes.in_flight_on(keys, read.ts))?;
+        if !keys.iter().all(|key| region.range.contains(key)) {
+            return None;
+        }
+        let cache = self.inner.caches.rows.read();
+        let values = match keys {
+            [key] => cache.value_at(key, read.ts).map(|value| vec![value]),
+            _ => cache.values_at(keys, read.ts).collect(),
+        };
+        if values.is_none() && read.is_follower {
+            let missing = keys.iter().filter(|key| cache.value_at(key, read.ts).is_none());
+            let missing = Vec::from_iter(missing.take(MISSES_OF_A_REQUEST));
+            drop(cache);
+            missing.into_iter().for_each(|key| self.inner.cache_for_follower(read.target, key));
+            return None;
+        }
+        drop(cache);
+        values.filter(|_| self.end_cached(read, &self.cached_reads().follower_gets))
+    }
+
+    /// Returns up to `limit` rows from the start of `span`, or from its end if `reverse`. Returns `None` unless the row
+    /// cache has all those rows, and `limit` is from 1 to [`SHORT_SCAN_ROWS`].
+    pub fn scan_cached(&self, read: CachedRead, span: &KeyRange, limit: usize, reverse: bool) -> Option<CachedPage> {
+        if !(1..=SHORT_SCAN_ROWS).contains(&(limit as u64)) {
+            return None;
+        }
+        let region = self.begin_cached(read, |writes| writes.in_flight_in(span, read.ts))?;
+        if !region.range.covers(span) {
+            return None;
+        }
+        let (cache, mut rest) = (&self.inner.caches.rows, Some(span.clone()));
+        let (mut buffer, mut rows) = (Vec::with_capacity(FIRST_BYTES), 0);
+        let has_room = |rows: usize, buffer: &[u8]| rows < limit && buffer.len() < PAGE_BYTES;
+        while let Some(range) = rest.as_mut().filter(|_| has_room(rows, &buffer)) {
+            let stop = cache.read().scan(range, read.ts, reverse, |key, value| {
+                let is_taken = has_room(rows, &buffer);
+                if is_taken {
+                    packed::push(&mut buffer, key, value);
+                    rows += 1;
+                }
+                is_taken
+            });
+            match stop {
+                ScanStop::Border if !range.is_empty() => {}
+                ScanStop::Border | ScanStop::End => rest = None,
+                ScanStop::Tombstones(key) => cache.write().prune(&key, read.ts),
+                ScanStop::Unknown(_) | ScanStop::Gap if !has_room(rows, &buffer) => {}
+                ScanStop::Gap if read.is_follower => {
+                    self.inner.cache_for_follower(read.target, if reverse { &range.end } else { &range.start });
+                    return None;
+                }
+                ScanStop::Unknown(_) | ScanStop::Gap => return None,
+            }
+        }
+        self.end_cached(read, &self.cached_reads().follower_scans).then(|| (PackedRows::new(buffer, rows), rest))
+    }
+
+    /// Returns the counters of the reads that the row cache has answered without a request.
+    pub fn cached_reads(&self) -> &CachedReadCounts {
+        &self.inner.caches.cached_reads
+    }
+
+    /// Returns the region if this store has every write of it that is visible at the read's timestamp, and no further
+    /// one can follow. `in_flight` finds an unfinished write of the keys to be read.
+    fn begin_cached(
+        &self,
+        read: CachedRead,
+        in_flight: impl FnOnce(&ConcurrencyManager) -> Option<InFlight>,
+    ) -> Option<Arc<Region>> {
+        let inner = &*self.inner;
+        // In a request, timestamp zero asks for the newest version, which is ordered with writes in another way.
+        if read.ts == Timestamp::ZERO {
+            return None;
+        }
+        if !read.is_follower && !inner.plant.has(Planted::CachedWithoutMaxTs) {
+            if !inner.pd_time.is_plausible(read.ts) {
+                return None;
+            }
+            inner.concurrency.raise(read.ts);
+            if in_flight(&inner.concurrency).is_some() {
+                return None;
+            }
+        }
+        self.readable_region(read)
+    }
+
+    /// Returns the region if this store holds its lease, or, as a follower, has caught up with the read's timestamp.
+    fn readable_region(&self, read: CachedRead) -> Option<Arc<Region>> {
+        let inner = &*self.inner;
+        let at = if inner.plant.has(Planted::CachedAboveResolvedTs) { Timestamp::ZERO } else { read.ts };
+        if read.is_follower { inner.store.past_region(&read.target, at) } else { inner.store.leased(&read.target) }
+    }
+
+    /// Returns whether a finished read is valid: the replica can still serve it, and garbage collection cannot have
+    /// removed a version that it had to see. Counts a follower's valid read in `follower_count`.
+    fn end_cached(&self, read: CachedRead, follower_count: &AtomicU64) -> bool {
+        if self.readable_region(read).is_none() || !self.inner.safe_point.accepts(read.ts) {
+            return false;
+        }
+        let count = if read.is_follower { follower_count } else { &self.cached_reads().leader_reads };
+        count.fetch_add(1, Ordering::Relaxed);
+        if read.is_follower {
+            self.inner.past.served.fetch_add(1, Ordering::Relaxed);
+        }
+        true
+    }
+}

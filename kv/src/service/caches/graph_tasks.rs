@@ -1,0 +1,151 @@
+//! The background tasks that build a graph of a vector index, and that take changed keys into it. [`crate::graphs`] has
+//! the logic without I/O.
+
+use std::sync::Arc;
+
+use futures::channel::oneshot;
+use proto::{KeyRange, Timestamp};
+use raftstore::{RegionSnapshot, Target};
+
+use super::{Caches, SharedGraph};
+use crate::{
+    Clock, RegionStore, Spawn,
+    graphs::{GraphId, MAX_CHANGED},
+    mvcc::{MvccError, Reader},
+    service::Call,
+};
+
+/// The number of entries that one step adds to a graph: about a tenth of a second of work.
+const STEP_ENTRIES: usize = 256;
+
+/// What a task needs to work on one graph.
+struct GraphTask {
+    caches: Arc<Caches>,
+    store: Arc<dyn RegionStore>,
+    clock: Arc<dyn Clock>,
+    target: Target,
+    id: GraphId,
+    graph: SharedGraph,
+    /// The keys that the task has not reached yet.
+    rest: KeyRange,
+}
+
+/// Fills a new graph from one engine snapshot. When it is dropped, the graph becomes ready for the keys that it has.
+struct Build {
+    task: GraphTask,
+    snapshot: Option<RegionSnapshot>,
+}
+
+/// One pass over the changed keys of a graph.
+struct Update(GraphTask);
+
+impl Call<'_> {
+    /// Starts to fill the graph that `GraphCache::begin_build` has registered for `range`.
+    pub(in crate::service) fn start_build(&self, id: GraphId, graph: SharedGraph, range: KeyRange) {
+        let task = self.graph_task(id, graph, range);
+        let mut build = Build { snapshot: task.snapshot(), task };
+        run_in_steps(&self.inner.spawn, Box::new(move || build.step()));
+    }
+
+    /// Starts the task that `GraphCache::begin_update` has asked for.
+    pub(in crate::service) fn start_update(&self, id: GraphId, graph: SharedGraph, range: KeyRange) {
+        let mut update = Update(self.graph_task(id, graph, range));
+        run_in_steps(&self.inner.spawn, Box::new(move || update.step()));
+    }
+
+    fn graph_task(&self, id: GraphId, graph: SharedGraph, rest: KeyRange) -> GraphTask {
+        let (caches, store) = (Arc::clone(&self.inner.caches), Arc::clone(&self.inner.store));
+        GraphTask { caches, store, clock: Arc::clone(&self.inner.clock), target: self.target, id, graph, rest }
+    }
+}
+
+/// Runs `step` on a blocking thread until it returns false or fails. A node that stops waits for one step at most.
+fn run_in_steps(spawn: &Arc<dyn Spawn>, mut step: Box<dyn FnMut() -> Result<bool, MvccError> + Send>) {
+    let threads = Arc::clone(spawn);
+    spawn.spawn_bulk(Box::pin(async move {
+        loop {
+            let (go_on, next) = oneshot::channel();
+            threads.offload(Box::new(move || match step() {
+                Ok(true) => drop(go_on.send(step)),
+                Ok(false) => {}
+                Err(error) => tracing::warn!(%error, "a graph of a vector index cannot take in its entries"),
+            }));
+            let Ok(again) = next.await else { return };
+            step = again;
+        }
+    }));
+}
+
+impl GraphTask {
+    /// Returns the present state of this store's replica, leader or not. `None` if the region has changed its range.
+    fn snapshot(&self) -> Option<RegionSnapshot> {
+        let as_leader = self.store.try_snapshot(&self.target).and_then(Result::ok);
+        as_leader.or_else(|| self.store.past_snapshot(&self.target, Timestamp::ZERO))
+    }
+}
+
+impl Build {
+    fn step(&mut self) -> Result<bool, MvccError> {
+        let (Some(snapshot), task) = (&self.snapshot, &mut self.task) else { return Ok(false) };
+        let (mut graph, mut entries) = (task.graph.write(), 0);
+        let walked = Reader::new(&*snapshot.engine).committed(&task.rest, Timestamp::MAX, MAX_CHANGED, |key, value| {
+            graph.vectors.set(key, Some(value)).map_err(MvccError::Pushdown)?;
+            entries += 1;
+            Ok(entries < STEP_ENTRIES)
+        });
+        let Ok(Some(walked)) = walked else {
+            // The graph may now have entries beyond the range that the cache knows of.
+            task.caches.graphs.lock().abandon(task.id);
+            return walked.map(|_| false);
+        };
+        graph.recent.raise_floor(walked.newest_ts);
+        let bytes = graph.vectors.bytes();
+        drop(graph);
+        let step = (walked.range.end, bytes);
+        let rest = task.caches.graphs.lock().built(task.id, step, &walked.changed, task.clock.now());
+        task.caches.rebalance();
+        Ok(rest.map(|rest| task.rest = rest).is_some())
+    }
+}
+
+impl Drop for Build {
+    fn drop(&mut self) {
+        self.task.caches.graphs.lock().end_build(self.task.id);
+    }
+}
+
+impl Update {
+    fn step(&mut self) -> Result<bool, MvccError> {
+        let task = &mut self.0;
+        let changes = task.caches.graphs.lock().next_changes(task.id, &task.rest, STEP_ENTRIES);
+        let (Some((last, _)), Some(snapshot)) = (changes.last(), task.snapshot()) else { return Ok(false) };
+        task.rest.start = [&last[..], &[0u8][..]].concat().into();
+        let (reader, mut taken) = (Reader::new(&*snapshot.engine), Vec::new());
+        for (key, write) in changes {
+            if reader.lock(&key)?.is_some() {
+                continue;
+            }
+            let (commit_ts, value) = reader.newest_value(&key)?;
+            // Lock the graph for each key, so that searches can run in between.
+            let mut graph = task.graph.write();
+            if let Err(reason) = graph.vectors.set(&key, value.as_deref()) {
+                task.caches.graphs.lock().remove(task.id);
+                return Err(MvccError::Pushdown(reason));
+            }
+            graph.recent.add(key.clone(), commit_ts);
+            taken.push((key, write));
+        }
+        let graph = task.graph.read();
+        let size = (graph.vectors.bytes(), graph.vectors.needs_rebuild());
+        drop(graph);
+        task.caches.graphs.lock().updated(task.id, &taken, size, task.clock.now());
+        task.caches.rebalance();
+        Ok(true)
+    }
+}
+
+impl Drop for Update {
+    fn drop(&mut self) {
+        self.0.caches.graphs.lock().end_update(self.0.id);
+    }
+}

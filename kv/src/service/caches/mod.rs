@@ -1,0 +1,148 @@
+//! A store's caches of rows, column blocks and graphs, and the reads that use the row cache ([`crate::row_cache`]).
+
+mod blocks;
+pub(super) mod cache_fill;
+pub(super) mod cached_read;
+mod graph_tasks;
+mod nearest;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
+use proto::{Cf, KeyRange, Timestamp};
+use raftstore::{
+    RegionSnapshot, Target,
+    engine::{Observer, WriteOp},
+};
+use smallvec::SmallVec;
+
+use self::{cache_fill::FillQueue, cached_read::CachedReadCounts};
+use super::{Call, pushed_commits::PushedCommits};
+use crate::{
+    VectorGraph,
+    blocks::BlockCache,
+    feed::index::FeedIndex,
+    graphs::{GraphCache, RecentVersions},
+    mvcc::Reader,
+    planted::Planted,
+    row_cache::RowCache,
+    tickets::TicketTable,
+};
+
+/// The number of write operations that are checked against the caches together. Large batches are mostly sorted, so a
+/// cache can skip a whole group whose key range it does not hold.
+const RUN_OPS: usize = 64;
+
+/// The graph of one range of a vector index, with the versions that it has taken in last.
+pub(super) struct Graph {
+    pub(super) vectors: Box<dyn VectorGraph>,
+    pub(super) recent: RecentVersions,
+}
+
+/// A graph that searches and a background task share. Lock it before the cache of graphs, never after.
+pub(super) type SharedGraph = Arc<RwLock<Graph>>;
+
+/// A store's volatile caches. The column blocks, the graphs, the row cache and the change feed's index are updated from
+/// the engine's writes.
+#[derive(Default)]
+pub(super) struct Caches {
+    pub(super) blocks: Mutex<BlockCache>,
+    pub(super) graphs: Mutex<GraphCache<SharedGraph>>,
+    pub(super) rows: RwLock<RowCache>,
+    pub(super) fills: Mutex<FillQueue>,
+    pub(super) cached_reads: CachedReadCounts,
+    pub(super) tickets: Mutex<TicketTable>,
+    pub(super) feed: Mutex<FeedIndex>,
+    pub(super) pushed_commits: Mutex<PushedCommits>,
+}
+
+impl Caches {
+    /// Takes the memory of the graphs from the column blocks, and lends the row cache what neither uses now.
+    pub(super) fn rebalance(&self) {
+        let graph_bytes = self.graphs.lock().bytes();
+        let mut blocks = self.blocks.lock();
+        blocks.lend(graph_bytes);
+        let unused = blocks.limits().memory_bytes.saturating_sub(blocks.bytes() + graph_bytes);
+        drop(blocks);
+        self.rows.write().borrow(unused);
+    }
+}
+
+impl Observer for Caches {
+    fn writing(&self, ops: &[WriteOp]) {
+        self.feed.lock().writing(ops);
+    }
+
+    fn written(&self, ops: &[WriteOp]) {
+        self.feed.lock().written(ops);
+        let runs = ops.chunks(RUN_OPS).map(|run| (run, (ops.len() > RUN_OPS).then(|| extent(run)).flatten()));
+        let runs = SmallVec::<[_; 1]>::from_iter(runs);
+        let mut blocks = self.blocks.lock();
+        for (run, extent) in &runs {
+            if extent.is_none_or(|(first, last)| blocks.follows(first, last)) {
+                blocks.written(run);
+            }
+        }
+        drop(blocks);
+        self.graphs.lock().written(ops);
+        let mut rows = self.rows.write();
+        for (run, extent) in &runs {
+            if extent.is_none_or(|(first, last)| rows.follows(first, last)) {
+                rows.written(run);
+            }
+        }
+    }
+
+    fn ingested(&self, range: &KeyRange) {
+        self.blocks.lock().forget(range);
+        self.graphs.lock().forget(range);
+        self.rows.write().forget(range);
+    }
+
+    fn restored(&self, range: &KeyRange) {
+        self.ingested(range);
+        self.feed.lock().restored(range);
+    }
+}
+
+/// Returns the lowest and the highest user key of `ops`, or `None` unless each operation has a single key.
+fn extent(ops: &[WriteOp]) -> Option<(&[u8], &[u8])> {
+    let mut keys = ops.iter().map(|op| match op {
+        WriteOp::Put(Cf::Data, key, _) | WriteOp::Delete(Cf::Data, key) => Some(crate::codec::split_versioned(key)?.0),
+        WriteOp::Put(_, key, _) | WriteOp::Delete(_, key) => Some(&key[..]),
+        WriteOp::DeleteRange(..) => None,
+    });
+    let start = keys.next()??;
+    keys.try_fold((start, start), |(first, last), key| {
+        key.map(|key| if key >= last { (first, key) } else { (first.min(key), last) })
+    })
+}
+
+/// The cached value of each key of a read: `Some(None)` if it has no row, `None` if the row cache does not know.
+pub(super) type CachedValues = Vec<Option<Option<Bytes>>>;
+
+impl Call<'_> {
+    /// Looks up `keys` at `ts` in the row cache. The caller must first wait for in-flight writes (`announce_read`) and
+    /// check the leader lease, or the values may be stale.
+    pub(super) fn cached_values(&self, keys: &[Bytes], ts: Timestamp) -> CachedValues {
+        let ts = if self.inner.plant.has(Planted::CachedFromTheFuture) { Timestamp::MAX } else { ts };
+        self.inner.caches.rows.read().values_at(keys, ts).collect()
+    }
+
+    /// Returns a reader for the sorted `keys` that uses the row cache where it can. The caller must hold their latches,
+    /// so that the cache agrees with `snapshot`.
+    pub(super) fn latched_reader<'s>(&self, snapshot: &'s RegionSnapshot, keys: &[Bytes]) -> Reader<'s> {
+        let cache = self.inner.caches.rows.read();
+        let states = keys.iter().zip(cache.latest_of_each(keys));
+        let mut known = Vec::from_iter(states.filter_map(|(key, latest)| latest.map(|latest| (key.clone(), latest))));
+        drop(cache);
+        // Use the cached state only while this store has the leader lease in the snapshot's term. A later leader could
+        // write these keys without taking this store's latches.
+        if !known.is_empty() && self.inner.store.leased(&Target { term: Some(snapshot.term), ..self.target }).is_none()
+        {
+            known.clear();
+        }
+        Reader::for_keys(&*snapshot.engine, if known.len() == keys.len() { &[] } else { keys }).knowing(known)
+    }
+}

@@ -1,0 +1,213 @@
+//! Serves nearest-neighbour searches: from a cached graph if one can answer, and otherwise by comparing every entry.
+//! [`crate::graphs`] has the logic without I/O.
+
+use std::{collections::BinaryHeap, sync::Arc};
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+use proto::{
+    KeyRange, Timestamp, keyspace,
+    wire::{KeyValue, NearestSearch, RegionError, ScanRequest},
+};
+use raftstore::RegionSnapshot;
+
+use super::Graph;
+use crate::{
+    DistanceToQuery, KeyTest, Reply, VectorSearch,
+    graphs::{GraphNeed, RecentVersions},
+    mvcc::{
+        MvccError, Reader,
+        scan::{PageEnd, scan_page},
+    },
+    service::{
+        Call,
+        read::{MAX_PAGE_BYTES, page_reply, scan_refused, seen, spec},
+    },
+};
+
+/// A range with fewer entries gets no graph, because comparing all of them is about as fast.
+const MIN_ENTRIES: usize = 256;
+/// A search for more entries than this reads all of them instead of using a graph.
+const MAX_COUNT: u32 = 8192;
+
+/// The `count` nearest of the entries that were offered.
+struct NearestEntries {
+    count: usize,
+    distance: DistanceToQuery,
+    /// The rank of the distance, the key and the value of each entry. The farthest is on top.
+    heap: BinaryHeap<(u32, Bytes, Bytes)>,
+}
+
+impl NearestEntries {
+    fn new(vectors: &dyn VectorSearch, search: &NearestSearch) -> Result<Self, MvccError> {
+        let distance = vectors.distance_to(search).map_err(MvccError::Pushdown)?;
+        Ok(NearestEntries { count: search.count as usize, distance, heap: BinaryHeap::new() })
+    }
+
+    fn offer(&mut self, key: &[u8], value: &[u8]) {
+        let Some(distance) = (self.distance)(value) else { return };
+        // These integers have the order of the floating-point numbers.
+        let rank = if distance.is_sign_negative() { !distance.to_bits() } else { distance.to_bits() | (1 << 31) };
+        if self.heap.len() >= self.count {
+            if self.heap.peek().is_none_or(|(farthest, ..)| *farthest <= rank) {
+                return;
+            }
+            self.heap.pop();
+        }
+        self.heap.push((rank, Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+    }
+
+    fn bytes(&self) -> u64 {
+        self.heap.iter().map(|(_, key, value)| (key.len() + value.len()) as u64).sum()
+    }
+
+    /// Returns the entries as a page of a scan, which is in key order.
+    fn into_page(self, end: PageEnd) -> Reply {
+        let mut pairs = Vec::from_iter(self.heap.into_iter().map(|(_, key, value)| KeyValue { key, value }));
+        pairs.sort_unstable_by(|left, right| left.key.cmp(&right.key));
+        page_reply(end, pairs.len() as u64, pairs)
+    }
+}
+
+impl Call<'_> {
+    /// Returns the nearest entries of the first part of `range`. A store without vector search returns all of them.
+    pub(in crate::service) fn nearest_page(
+        &self,
+        snapshot: &RegionSnapshot,
+        range: &KeyRange,
+        request: &ScanRequest,
+        search: &NearestSearch,
+    ) -> Reply {
+        let page = match self.inner.node.vectors.get() {
+            Some(vectors) => self.search(&**vectors, snapshot, range, request, search),
+            None => Ok(self.page(snapshot, range, request)),
+        };
+        page.unwrap_or_else(|fault| scan_refused(fault.into()))
+    }
+
+    /// Serves a request that only starts to build the graph for `range`. The reply has no entries, so any replica may
+    /// do this, even a lagging one.
+    pub(in crate::service) async fn prepare_graph(&self, range: &KeyRange, index: &[u8]) -> Result<Reply, RegionError> {
+        let snapshot = self.warm_up_snapshot(range).await?;
+        let vectors = self.inner.node.vectors.get();
+        Ok(match vectors.map_or(Ok(false), |vectors| self.build_graph(&**vectors, &snapshot, range, index)) {
+            Ok(is_building) => page_reply(PageEnd::Done, u64::from(is_building), Vec::new()),
+            Err(fault) => scan_refused(fault.into()),
+        })
+    }
+
+    fn search(
+        &self,
+        vectors: &dyn VectorSearch,
+        snapshot: &RegionSnapshot,
+        range: &KeyRange,
+        request: &ScanRequest,
+        search: &NearestSearch,
+    ) -> Result<Reply, MvccError> {
+        self.build_graph(vectors, snapshot, range, &search.index)?;
+        let (read_ts, seen) = (Timestamp(request.read_ts), seen(request.own, request.passed.clone()));
+        let mut nearest = NearestEntries::new(vectors, search)?;
+        if let Some((part, keys)) = self.search_graph(range, read_ts, search, &mut nearest) {
+            let reader = Reader::for_keys(&*snapshot.engine, &keys);
+            for key in &keys {
+                match reader.read(key, read_ts, &seen)? {
+                    Ok(Some(value)) => nearest.offer(key, &value),
+                    Ok(None) => {}
+                    Err(lock) => return Ok(page_reply(PageEnd::Locked(lock), 0, Vec::new())),
+                }
+            }
+            if nearest.bytes() <= MAX_PAGE_BYTES {
+                return Ok(nearest.into_page(if part.end == range.end {
+                    PageEnd::Done
+                } else {
+                    PageEnd::More(part.end)
+                }));
+            }
+            nearest.heap.clear();
+        }
+        let (end, _) = scan_page(&*snapshot.engine, range, spec(request), &seen, |key, value| {
+            nearest.offer(key, value);
+            Ok(())
+        })?;
+        Ok(nearest.into_page(end))
+    }
+
+    /// Searches the graph that covers the first part of `range`, for a read at `read_ts`. Returns that part, and its
+    /// keys for which the graph cannot answer, in order. `None` if no graph can answer at all.
+    fn search_graph(
+        &self,
+        range: &KeyRange,
+        read_ts: Timestamp,
+        search: &NearestSearch,
+        nearest: &mut NearestEntries,
+    ) -> Option<(KeyRange, Vec<Bytes>)> {
+        let (cache, now) = (&self.inner.caches.graphs, self.inner.clock.now());
+        let (id, graph, covered) = {
+            let mut cache = cache.lock();
+            let (id, graph, covered) = cache.find(&search.index, &range.start, now)?;
+            (id, Arc::clone(graph), covered.clone())
+        };
+        let part = covered.intersect(range)?;
+        let is_due = cache.lock().begin_update(id, &part, now);
+        if is_due {
+            self.start_update(id, Arc::clone(&graph), part.clone());
+        }
+        if search.count > MAX_COUNT {
+            return None;
+        }
+        // Hold the graph while the changed keys are listed. A key that is written later then keeps its present version
+        // in the graph until the search has ended.
+        let graph = graph.read();
+        let mut keys = cache.lock().changed(id, &part)?;
+        keys.extend(graph.recent.newer_than(read_ts, &part)?);
+        keys.sort_unstable();
+        keys.dedup();
+        let is_current = |key: &[u8]| part.contains(key) && keys.binary_search_by(|other| other[..].cmp(key)).is_err();
+        let accepts = (part != covered || !keys.is_empty()).then_some::<KeyTest<'_>>(&is_current);
+        graph.vectors.search(search, accepts, &mut |key, value| nearest.offer(key, value)).ok()?;
+        Some((part, keys))
+    }
+
+    /// Starts to build the graph for this region's part of the index that contains `range`, if it needs one. Returns
+    /// whether that graph is still to come.
+    fn build_graph(
+        &self,
+        vectors: &dyn VectorSearch,
+        snapshot: &RegionSnapshot,
+        range: &KeyRange,
+        index: &[u8],
+    ) -> Result<bool, MvccError> {
+        let own = keyspace::split_prefix(&range.start).and_then(|(space, table, id, _)| {
+            keyspace::index_range(space, table, id).intersect(&snapshot.region.range)
+        });
+        let Some(own) = own.filter(|own| !own.end.is_empty()) else { return Ok(false) };
+        let (cache, now) = (&self.inner.caches.graphs, self.inner.clock.now());
+        let need = cache.lock().need(index, &own, now);
+        if need != GraphNeed::Build {
+            return Ok(need == GraphNeed::Wait);
+        }
+        if !is_large(snapshot, &own)? {
+            return Ok(false);
+        }
+        let vectors = vectors.graph(index).map_err(MvccError::Pushdown)?;
+        let graph = Arc::new(RwLock::new(Graph { vectors, recent: RecentVersions::default() }));
+        let mut cache = cache.lock();
+        // Another search may have started the build in the meantime.
+        if cache.need(index, &own, now) == GraphNeed::Build {
+            let id = cache.begin_build(Arc::clone(&graph), index, &own, now);
+            drop(cache);
+            self.start_build(id, graph, own);
+        }
+        Ok(true)
+    }
+}
+
+/// Returns whether `range` has enough entries for a graph, or so many deleted ones that a scan is slow.
+fn is_large(snapshot: &RegionSnapshot, range: &KeyRange) -> Result<bool, MvccError> {
+    let mut entries = 0;
+    let walked = Reader::new(&*snapshot.engine).committed(range, Timestamp::MAX, 0, |_, _| {
+        entries += 1;
+        Ok(entries < MIN_ENTRIES)
+    })?;
+    Ok(entries >= MIN_ENTRIES || walked.is_some_and(|walked| walked.range != *range))
+}

@@ -1,0 +1,128 @@
+//! `Protection`: the owner, ACLs and row security policies of an object of any kind. Pure logic, without I/O.
+//!
+//! An object without a stored record is owned by `postgres` and has the default privileges.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use prost::Message;
+
+use super::acl::Acl;
+use crate::role::Roles;
+
+/// The key of an object's owner and privileges: (database id, object oid). The database id is [`SHARED`] if the object
+/// is itself a database.
+pub type ProtectionKey = (u32, u32);
+/// The owner, ACL and policy records of the objects of all databases.
+pub type Protections = BTreeMap<ProtectionKey, Arc<Protection>>;
+
+/// The database id in the [`ProtectionKey`] of a cluster-wide object. Databases are the only such objects.
+pub const SHARED: u32 = u32::MAX;
+
+/// The owner, ACLs and row security policies of one object.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Protection {
+    /// The owner's oid.
+    #[prost(uint32, tag = "1")]
+    pub owner: u32,
+    /// The object's ACL. `None` means the default privileges of its class.
+    #[prost(message, optional, tag = "2")]
+    pub acl: Option<Acl>,
+    /// The ACLs of a relation's columns, by `attnum`. None of them is empty.
+    #[prost(btree_map = "uint32, message", tag = "3")]
+    pub columns: BTreeMap<u32, Acl>,
+    /// A table's policies, in the order of their names.
+    #[prost(message, repeated, tag = "4")]
+    pub policies: Vec<Policy>,
+    /// FORCE ROW LEVEL SECURITY: the policies also apply to the owner.
+    #[prost(bool, tag = "5")]
+    pub binds_owner: bool,
+    /// For a schema or a database: the default privileges of new objects in it.
+    #[prost(message, repeated, tag = "6")]
+    pub defaults: Vec<DefaultAcl>,
+}
+
+impl Protection {
+    /// Returns true if the role owns the object, or appears in one of its ACLs or policies.
+    pub fn mentions(&self, role: u32) -> bool {
+        self.owner == role
+            || self.acl.iter().chain(self.columns.values()).any(|acl| acl.mentions(role))
+            || self.policies.iter().any(|policy| policy.roles.contains(&role))
+            || self.defaults.iter().any(|default| default.role == role || default.acl.mentions(role))
+    }
+
+    /// Returns the object's ACL and the ACLs of its columns.
+    pub fn acls_mut(&mut self) -> impl Iterator<Item = &mut Acl> {
+        self.acl.iter_mut().chain(self.columns.values_mut())
+    }
+}
+
+/// A row security policy: a row of `pg_policy`.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Policy {
+    /// The policy's id; its oid follows from the id.
+    #[prost(uint32, tag = "1")]
+    pub id: u32,
+    /// The policy's name, which is unique within its table.
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// The command that the policy applies to, as the character in `pg_policy.polcmd`; see
+    /// [`pg::authority::Policy::command`].
+    #[prost(uint32, tag = "3")]
+    pub command: u32,
+    /// True for a PERMISSIVE policy, false for a RESTRICTIVE one.
+    #[prost(bool, tag = "4")]
+    pub permissive: bool,
+    /// The oids of the roles that the policy applies to, or only PUBLIC.
+    #[prost(uint32, repeated, tag = "5")]
+    pub roles: Vec<u32>,
+    /// The id of the catalog object that stores the policy's USING condition.
+    #[prost(uint32, optional, tag = "6")]
+    pub using: Option<u32>,
+    /// The id of the catalog object that stores the policy's WITH CHECK condition.
+    #[prost(uint32, optional, tag = "7")]
+    pub check: Option<u32>,
+    /// The text set by COMMENT ON POLICY.
+    #[prost(string, optional, tag = "8")]
+    pub comment: Option<String>,
+}
+
+impl Policy {
+    /// Returns the ids of the catalog objects that store the USING and WITH CHECK conditions.
+    pub fn conditions(&self) -> impl Iterator<Item = u32> + use<> {
+        self.using.into_iter().chain(self.check)
+    }
+}
+
+/// ALTER DEFAULT PRIVILEGES: a row of `pg_default_acl`.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct DefaultAcl {
+    /// The oid of the role to whose new objects these default privileges apply.
+    #[prost(uint32, tag = "1")]
+    pub role: u32,
+    /// `defaclobjtype`: `r` relations, `S` sequences, `f` functions, `T` types, `n` schemas.
+    #[prost(string, tag = "2")]
+    pub objects: String,
+    /// The privileges that new objects get. If set for the whole database, they replace the built-in defaults. If set
+    /// for one schema, they are added to the defaults.
+    #[prost(message, required, tag = "3")]
+    pub acl: Acl,
+}
+
+impl DefaultAcl {
+    /// Describes the default privileges for a schema, or for the whole database, as PostgreSQL's messages do.
+    pub fn described(&self, roles: &Roles, schema: Option<&str>) -> String {
+        let nouns = [("r", "relations"), ("S", "sequences"), ("f", "functions"), ("T", "types")];
+        let objects = nouns.iter().find(|(letter, _)| *letter == self.objects).map_or("schemas", |(_, noun)| noun);
+        let place = schema.map(|name| format!(" in schema {name}")).unwrap_or_default();
+        format!("default privileges on new {objects} belonging to role {}{place}", roles.name_of(self.role))
+    }
+}
+
+/// A transaction's change to one `Protection` record. `None` means that the record does not exist.
+#[derive(Clone, Debug)]
+pub struct ProtectionChange {
+    /// The record that the transaction read. The commit fails with 40001 if the stored record differs by then.
+    pub before: Option<Arc<Protection>>,
+    /// The record that the transaction writes, or `None` to delete it.
+    pub after: Option<Arc<Protection>>,
+}

@@ -1,0 +1,9 @@
+//! Running a cluster: its members, the placement of its regions, its health and its upgrades.
+
+mod health;
+mod membership;
+#[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
+pub(crate) mod placement;
+mod placement_rules;
+mod regions;
+mod upgrade;
