@@ -97,7 +97,7 @@ async fn authorize(
     request: Request,
     next: Next,
 ) -> Response {
-    let may_monitor = |name: &str| server.sql_listener.gateway.get().is_some_and(|gateway| gateway.may_monitor(name));
+    let may_monitor = |name: &str| server.sql_listener.gateway().is_some_and(|gateway| gateway.may_monitor(name));
     if server.tls.is_none()
         || subject.is_some_and(|subject| subject.role >= CertificateRole::Admin || may_monitor(&subject.name))
     {

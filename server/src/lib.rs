@@ -10,7 +10,7 @@
 //!  └───────┬────────┘            └──────┬──────┘               └──────┬─────┘
 //!          │ session::Session           │ node::Node, NodeRpc         │
 //!  ┌───────▼────────┐            ┌──────▼──────────────────────┐      │
-//!  │session::Gateway├────────────▶ node (raftstore, kv, pd)    ◀──────┘
+//!  │gateway::Gateway├────────────▶ node (raftstore, kv, pd)    ◀──────┘
 //!  └────────────────┘  client    └──────┬──────────────────────┘
 //!                                       │ engines on disk (data_dir), clock, tasks
 //!                                   process: opens, starts and drains all of it
@@ -29,7 +29,6 @@
 // A session holds syntax trees, whose types nest deeply; the compiler walks them to prove that its task is `Send`.
 #![recursion_limit = "256"]
 
-pub mod backup;
 pub mod cli;
 pub mod config;
 pub mod console;
@@ -44,5 +43,4 @@ pub mod process;
 pub mod replication_status;
 pub mod rpc;
 pub mod storage;
-pub mod subscriber;
 pub mod telemetry;

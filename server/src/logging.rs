@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 
 use anyhow::Context;
 use clap::{Args, ValueEnum};
-use session::backend::SQL_LOG;
+use gateway::backend::SQL_LOG;
 use tracing_subscriber::{EnvFilter, Layer, fmt, layer::SubscriberExt, util::SubscriberInitExt};
 
 use crate::{diagnostics::RecentLog, telemetry};

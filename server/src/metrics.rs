@@ -14,7 +14,7 @@ use crate::{memory, process::Server, replication_status, storage::Storage};
 /// Renders the metrics of a node. PD's node adds those of the cluster's replication and backups, if it can read them.
 pub async fn scrape(server: &Server) -> String {
     let look = Scrape::default();
-    if let Some(gateway) = server.sql_listener.gateway.get().filter(|_| server.node.pd_counts().is_some()) {
+    if let Some(gateway) = server.sql_listener.gateway().filter(|_| server.node.pd_counts().is_some()) {
         match replication_status::fetch(gateway).await {
             Ok(status) => replication(&look, &status),
             Err(error) => tracing::debug!(%error, "the metrics of replication are left out"),
@@ -106,13 +106,13 @@ fn process(look: &Scrape, server: &Server) {
 }
 
 fn statements(look: &Scrape, server: &Server) {
-    let (counters, gateway) = (server.sql_listener.counters(), server.sql_listener.gateway.get());
+    let (counters, gateway) = (server.sql_listener.counters(), server.sql_listener.gateway());
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     look.gauge("sql_sessions_limit", "The value of --max-connections.", server.settings.max_connections as u64);
     look.counter("sql_connections_refused_total", "Logins that were refused.", load(&counters.refused_connections));
     let help = "Statements that the server ran again after a conflict.";
     look.counter("sql_retries_total", help, gateway.map_or(0, |gateway| gateway.retries()));
-    let plan_bytes = gateway.map_or(0, |gateway| gateway.plan_cache_bytes());
+    let plan_bytes = server.sql_listener.sql_node.get().map_or(0, |node| node.plan_cache_bytes());
     look.gauge("plan_cache_bytes", "Estimated memory of the plan cache.", plan_bytes as u64);
     look.counter("sql_conflicts_total", "Statements that failed with 40001 or 40P01.", load(&counters.conflicts));
     if let Some(waits) = server.node.kv_service().map(kv::Service::lock_wait_counts) {

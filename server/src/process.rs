@@ -19,6 +19,7 @@ use std::{
 
 use anyhow::Context;
 use columnar::{Limits, RowScan};
+use gateway::{Gateway, config::GatewayConfig};
 use kv::Clock;
 use node::{DiskProbe, DiskSpace, Drivers, Node, NodeConfig, StoreThreads, links::LinkMonitor};
 use parking_lot::Mutex;
@@ -32,7 +33,7 @@ use platform::{
 };
 use proto::{StoreId, wire::ClusterStatusResponse};
 use raftstore::StoreConfig;
-use session::{Gateway, GatewayConfig};
+use session::SqlNode;
 use table::spill::SpillSpace;
 use tokio::{net::TcpListener, sync::watch};
 use uuid::Uuid;
@@ -205,20 +206,20 @@ impl Server {
             spawn: Arc::new(self.tasks.clone()),
             columnar: Some(Arc::new(self.engines.0.clone())),
             spill: self.engines.1.clone(),
-            background: background::runtime(session::FUNCTION_THREAD_STACK_BYTES).ok(),
-            publishers: Some(Arc::new(crate::subscriber::Publishers)),
+            background: background::runtime(syntax::parse::FUNCTION_THREAD_STACK_BYTES).ok(),
         });
-        while let Err(error) = gateway.start().await {
+        let sql_node = SqlNode::new(Arc::clone(&gateway), Some(Arc::new(subscriber::client::Publishers)));
+        while let Err(error) = sql_node.start().await {
             tracing::info!(%error, "the catalog cannot be loaded yet");
             SystemClock.sleep(GATEWAY_AGAIN_AFTER).await;
         }
         for attempts_left in (0..UPGRADE_ATTEMPTS).rev() {
-            let Err(error) = gateway.upgrade_definitions().await else { break };
+            let Err(error) = ddl::upgrade::upgrade_definitions(&gateway).await else { break };
             tracing::error!(%error, attempts_left, "the stored definitions cannot be upgraded");
             SystemClock.sleep(GATEWAY_AGAIN_AFTER).await;
         }
         let settings = &self.settings;
-        gateway.set_client_access(session::ClientAccess {
+        gateway.set_client_access(gateway::config::ClientAccess {
             cluster: self.node.cluster().unwrap_or_default(),
             port: settings.sql_listen.port(),
             has_tls: settings.security.sql_tls.is_some(),
@@ -227,17 +228,18 @@ impl Server {
             trusts_until_password: settings.security.insecure,
         });
         let (address, tls, routes) = (settings.advertise.clone(), self.tls.clone(), self.routes.clone());
-        let backups = crate::backup::Scheduler { gateway: Arc::downgrade(&gateway), address, tls, routes };
+        let backups = backup::Scheduler { gateway: Arc::downgrade(&gateway), address, tls, routes };
         backups.start(self.stopping.subscribe()).context("starting the thread for scheduled backups")?;
         if !settings.security.insecure && gateway.awaits_first_password() {
             self.explain_first_password();
         }
         self.node.serve_gateway(gateway.clone());
-        kv::Spawn::spawn_bulk(&self.tasks, Box::pin(gateway.evict_after_changes()));
+        kv::Spawn::spawn_bulk(&self.tasks, Box::pin(sql_node.evict_after_changes()));
         let listener = Arc::clone(&self.sql_listener);
-        self.tasks.run("subscriptions", gateway.clone().run_subscriptions(move || listener.phase() == Phase::Serving));
-        // This cannot fail: `start` runs only once, and nothing else sets the SQL port's `gateway`.
-        let _ = self.sql_listener.gateway.set(gateway);
+        self.tasks
+            .run("subscriptions", subscriber::run(Arc::clone(&sql_node), move || listener.phase() == Phase::Serving));
+        // This cannot fail: `start` runs only once, and nothing else sets the SQL port's `sql_node`.
+        let _ = self.sql_listener.sql_node.set(sql_node);
         tracing::info!(sql = %self.settings.sql_listen, "SQL is served");
         Ok(())
     }
@@ -256,7 +258,7 @@ impl Server {
 
     /// Whether the node serves SQL clients, or why not.
     pub fn readiness(&self) -> Result<(), &'static str> {
-        let gateway = self.sql_listener.gateway.get().ok_or_else(|| match self.node.is_rebuilding() {
+        let gateway = self.sql_listener.gateway().ok_or_else(|| match self.node.is_rebuilding() {
             true => "damaged: this node's store is replaced once the other nodes have a quorum",
             false => "starting: this node has not found its cluster yet",
         })?;
@@ -315,8 +317,8 @@ fn node_tls(settings: &NodeSettings) -> anyhow::Result<Option<Arc<Tls>>> {
 fn query_engines(settings: &NodeSettings, data_dir: &DataDir) -> anyhow::Result<(columnar::Engine, SpillSpace)> {
     static SPACE: OnceLock<SpillSpace> = OnceLock::new();
     let background =
-        background::runtime(session::FUNCTION_THREAD_STACK_BYTES).context("starting background threads")?;
-    let bulk = background::bulk_runtime(session::THREAD_STACK_BYTES).context("starting threads for bulk work")?;
+        background::runtime(syntax::parse::FUNCTION_THREAD_STACK_BYTES).context("starting background threads")?;
+    let bulk = background::bulk_runtime(syntax::parse::THREAD_STACK_BYTES).context("starting threads for bulk work")?;
     let folder = Some(data_dir.spill()?);
     let limits = Limits { foreground: Some(bulk), background: Some(background) };
     let space = SPACE.get_or_init(|| SpillSpace::new(settings.memory.queries(), folder));

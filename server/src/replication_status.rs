@@ -2,7 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use session::{Gateway, SqlError, SqlResult, replication_slots};
+use catalog::error::{SqlError, SqlResult};
+use gateway::Gateway;
+use replication::slots;
 use tokio::time::timeout;
 use web_console::replication::{BackupView, ReplicationStatus, SlotView, SubscriptionView};
 
@@ -21,7 +23,7 @@ pub async fn fetch(gateway: &Arc<Gateway>) -> SqlResult<ReplicationStatus> {
 }
 
 async fn slots(gateway: &Arc<Gateway>) -> SqlResult<Vec<SlotView>> {
-    let slots = replication_slots::statuses(&gateway.config().client, &gateway.known_catalog()).await?;
+    let slots = slots::statuses(&gateway.config().client, &gateway.known_catalog()).await?;
     let views = slots.into_iter().map(|slot| SlotView {
         state: match (slot.is_lost, slot.active_pid) {
             (true, _) => "lost",
@@ -37,24 +39,26 @@ async fn slots(gateway: &Arc<Gateway>) -> SqlResult<Vec<SlotView>> {
 }
 
 async fn subscriptions(gateway: &Arc<Gateway>) -> SqlResult<Vec<SubscriptionView>> {
-    let views = gateway.subscription_status().await?.into_iter().map(|subscription| SubscriptionView {
-        state: match (&subscription.error, subscription.enabled, subscription.tables_copying) {
-            (Some(_), ..) => "failing",
-            (None, false, _) => "disabled",
-            (None, true, 0) => "applying",
-            (None, true, _) => "copying",
-        },
-        tables_copying: subscription.tables_copying,
-        lag_seconds: subscription.lag.map(|lag| lag.as_secs_f64()),
-        name: subscription.name,
-        database: subscription.database,
-        error: subscription.error,
+    let views = system::cluster::subscriptions::status_of_all(gateway).await?.into_iter().map(|subscription| {
+        SubscriptionView {
+            state: match (&subscription.error, subscription.enabled, subscription.tables_copying) {
+                (Some(_), ..) => "failing",
+                (None, false, _) => "disabled",
+                (None, true, 0) => "applying",
+                (None, true, _) => "copying",
+            },
+            tables_copying: subscription.tables_copying,
+            lag_seconds: subscription.lag.map(|lag| lag.as_secs_f64()),
+            name: subscription.name,
+            database: subscription.database,
+            error: subscription.error,
+        }
     });
     Ok(views.collect())
 }
 
 async fn backup(gateway: &Arc<Gateway>) -> SqlResult<Option<BackupView>> {
-    let Some(status) = gateway.backup_status().await? else { return Ok(None) };
+    let Some(status) = backup::cluster::backup_status(gateway).await? else { return Ok(None) };
     let now_ms = gateway.config().client.timestamp().await?.physical_ms();
     let restorable_ms = status.restorable.map(|(first, last)| (first.physical_ms(), last.physical_ms()));
     Ok(Some(BackupView {

@@ -6,6 +6,12 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
+use backup::{
+    EncryptionKey, Nodes, RestorePlan, RestorePoint, Storage, Trigger,
+    cluster::BackupStatus,
+    format::{Manifest, rounded_up, time_text},
+};
+use catalog::types::FormatSettings;
 use clap::{Args, Subcommand};
 use kv::Clock;
 use platform::{clock::SystemClock, stubs::admin_client::AdminClient};
@@ -14,16 +20,10 @@ use proto::{
     wire::{BackupSchedule, BackupScheduleState, ClusterStatusRequest},
 };
 use serde_json::{Value, json};
-use session::{backup::BackupStatus, statement::AsOfTime, types::FormatSettings};
+use syntax::AsOfTime;
 use tools::{
     output::{Output, Table},
     remote::{EndpointOptions, said},
-};
-
-use crate::backup::{
-    EncryptionKey, Nodes, RestorePlan, RestorePoint, Storage, Trigger,
-    format::{Manifest, rounded_up, time_text},
-    {self},
 };
 
 const COLUMNS: [&str; 5] = ["id", "snapshot_at", "files", "keys", "bytes"];

@@ -50,7 +50,7 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     }
     tokio::runtime::Builder::new_multi_thread()
         .enable_all()
-        .thread_stack_size(session::THREAD_STACK_BYTES)
+        .thread_stack_size(syntax::parse::THREAD_STACK_BYTES)
         .on_thread_start(raftstore::driver::become_worker)
         .build()
 }

@@ -10,13 +10,21 @@ use axum::{
     http::{HeaderMap, StatusCode, header, request::Parts},
     response::IntoResponse,
 };
+use catalog::{
+    CatalogSnapshot,
+    error::{SqlError, SqlState},
+};
+use gateway::{
+    Gateway,
+    login::{LoginRequest, RequiredCredential, Verifier},
+};
 use hmac::{Hmac, KeyInit, Mac};
 use kv::{Clock, MonotonicClock};
 use pgwire::api::auth::sasl::scram::gen_salted_password;
 use platform::clock::{SystemClock, on_thread};
 use serde::Deserialize;
 use serde_json::json;
-use session::{Gateway, LoginRequest, RequiredCredential, SqlError, SqlState, Verifier, catalog::CatalogSnapshot};
+use session::SqlNode;
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 use web_console::{logins::Secrets, security::RequestHead};
@@ -47,7 +55,7 @@ pub(super) struct Login {
 /// The logged-in SQL role that made a request. As an axum extractor, it refuses the request unless the login is still
 /// valid.
 pub(super) struct Viewer {
-    pub gateway: Arc<Gateway>,
+    pub sql_node: Arc<SqlNode>,
     pub identity: Identity,
 }
 
@@ -55,17 +63,18 @@ impl Viewer {
     /// Returns whether the role is a superuser. Returns `false` while the node has no catalog lease, because its cached
     /// roles may then be stale.
     pub fn is_admin(&self) -> bool {
-        self.gateway.lease_age().is_some() && self.gateway.is_superuser(&self.identity.user)
+        self.sql_node.gateway().lease_age().is_some() && self.sql_node.gateway().is_superuser(&self.identity.user)
     }
 
     /// Returns the catalog with the role as its current user: that of all databases for a superuser, and otherwise that
     /// of the login's database.
     pub fn catalog(&self) -> Result<CatalogSnapshot, ApiError> {
-        let all = self.gateway.known_catalog();
-        let user = role_oid(&self.gateway, &self.identity.user).ok_or_else(|| ApiError::forbidden("no such role"))?;
+        let all = self.sql_node.gateway().known_catalog();
+        let user = role_oid(self.sql_node.gateway(), &self.identity.user)
+            .ok_or_else(|| ApiError::forbidden("no such role"))?;
         let catalog = match all.roles().is_superuser(user) {
             true => all,
-            false => self.gateway.known_database(all.database(&self.identity.database)?.id),
+            false => self.sql_node.gateway().known_database(all.database(&self.identity.database)?.id),
         };
         let mut searched = catalog.searched().clone();
         (searched.actor.user, searched.actor.session_user) = (user, user);
@@ -73,8 +82,8 @@ impl Viewer {
     }
 }
 
-fn gateway(server: &Server) -> Result<&Arc<Gateway>, ApiError> {
-    server.sql_listener.gateway.get().ok_or_else(|| ApiError::unavailable("this node has not found its cluster yet"))
+fn sql_node(server: &Server) -> Result<&Arc<SqlNode>, ApiError> {
+    server.sql_listener.sql_node.get().ok_or_else(|| ApiError::unavailable("this node has not found its cluster yet"))
 }
 
 fn applicant<'a>(user: &'a str, database: &'a str, peer: &'a Peer) -> LoginRequest<'a> {
@@ -116,8 +125,8 @@ impl FromRequestParts<Arc<Server>> for Viewer {
         let peer = parts.extensions.get::<Peer>().ok_or_else(logged_out)?;
         let secrets = secrets(&request_head(&parts.headers, peer)).ok_or_else(logged_out)?;
         let login = server.console.logins.lock().get(secrets, SystemClock.now().0).cloned().ok_or_else(logged_out)?;
-        let gateway = gateway(server)?.clone();
-        if !login.is_valid(&gateway, peer).await? {
+        let sql_node = sql_node(server)?.clone();
+        if !login.is_valid(sql_node.gateway(), peer).await? {
             server.console.logins.lock().remove(secrets);
             return Err(ApiError::new(
                 StatusCode::UNAUTHORIZED,
@@ -125,7 +134,7 @@ impl FromRequestParts<Arc<Server>> for Viewer {
             ));
         }
         let identity = Identity { user: login.user.clone(), database: login.database.clone(), address: peer.address };
-        Ok(Viewer { gateway, identity })
+        Ok(Viewer { sql_node, identity })
     }
 }
 
@@ -165,7 +174,8 @@ async fn authenticate(server: &Server, peer: &Peer, credentials: Credentials) ->
             "this node accepts no login without TLS; the console gets TLS from --certs-dir",
         ));
     }
-    let gateway = gateway(server)?;
+    let sql_node = sql_node(server)?;
+    let gateway = sql_node.gateway();
     let proof = gateway.proof(&applicant(&user, &database, peer)).await?;
     if proof != RequiredCredential::None {
         check_password(server, peer, &user, (password, proof.clone())).await?;
@@ -173,7 +183,7 @@ async fn authenticate(server: &Server, peer: &Peer, credentials: Credentials) ->
     // Opening a session checks LOGIN, CONNECT and the connection limits.
     sql::run(
         server,
-        gateway,
+        sql_node,
         &Identity { user: user.clone(), database: database.clone(), address: peer.address },
         sql::Work::Connect,
     )

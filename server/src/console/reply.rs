@@ -7,8 +7,8 @@ use axum::{
     http::{StatusCode, Uri, header},
     response::{IntoResponse, Response},
 };
+use catalog::error::SqlError;
 use serde::{Serialize, de::DeserializeOwned};
-use session::SqlError;
 use web_console::security::BODY_BYTES_MAX;
 
 use crate::preauth_limit;

@@ -3,13 +3,13 @@
 
 use std::{sync::Arc, time::Duration};
 
+use catalog::{CatalogSnapshot, Table};
 use kv::{Clock, Instant, MonotonicClock, Pd as _};
 use platform::clock::SystemClock;
 use proto::{
     KeyRange,
     wire::{OperatorStatus, OperatorsRequest},
 };
-use session::catalog::{CatalogSnapshot, Table};
 use tokio::{sync::MutexGuard, time::timeout};
 use web_console::{
     cluster::{Snapshot, TableNames},
@@ -79,7 +79,7 @@ async fn ask<T>(call: impl Future<Output = Result<T, kv::PdError>>) -> Result<T,
 }
 
 async fn fetch(server: &Server) -> Result<(Snapshot, Vec<OperatorStatus>), String> {
-    let gateway = server.sql_listener.gateway.get().ok_or("this node has not found its cluster yet")?;
+    let gateway = server.sql_listener.gateway().ok_or("this node has not found its cluster yet")?;
     let pd = server.node.pd_client();
     let status = ask(pd.cluster_status()).await?;
     let (mut regions, mut rest) = (Vec::new(), KeyRange::default());
@@ -101,9 +101,9 @@ async fn fetch(server: &Server) -> Result<(Snapshot, Vec<OperatorStatus>), Strin
 pub(super) fn table_names(catalog: &CatalogSnapshot) -> TableNames {
     let databases: Vec<_> = catalog.databases().collect();
     let name = |table: &Table| {
-        let schema_in = |id| session::catalog::database::own(id, &table.schema);
+        let schema_in = |id| catalog::database::own(id, &table.schema);
         let (database, schema) = databases.iter().find_map(|database| Some((database, schema_in(database.id)?)))?;
-        let is_first = database.id == session::catalog::database::FIRST;
+        let is_first = database.id == catalog::database::FIRST;
         let name = if is_first { table.shown_name() } else { format!("{}.{schema}.{}", database.name, table.name) };
         Some((table.storage_id, name))
     };

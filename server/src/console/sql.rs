@@ -3,8 +3,14 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::{Buf, BytesMut};
+use catalog::{
+    error::{SqlError, SqlResult},
+    user_types,
+};
 use futures::FutureExt;
-use session::{Gateway, Session, SqlError, SqlResult, Startup, Step, catalog::user_types, thread::SessionThread};
+use gateway::{config::Startup, thread::SessionThread};
+use session::SqlNode;
+use session::{Session, Step};
 use tokio::{sync::oneshot, time::timeout};
 
 use super::reply::ApiError;
@@ -59,7 +65,7 @@ pub(super) enum Work {
 /// Does `work` in a new SQL session for `identity`, and returns the values of the result's only column.
 pub(super) async fn run(
     server: &Server,
-    gateway: &Arc<Gateway>,
+    sql_node: &Arc<SqlNode>,
     identity: &Identity,
     work: Work,
 ) -> Result<Vec<String>, ApiError> {
@@ -76,10 +82,10 @@ pub(super) async fn run(
     };
     let answer = async {
         let permit = server.console.sql_sessions.clone().acquire_owned().await.map_err(ApiError::unavailable)?;
-        let (gateway, (sender, result)) = (gateway.clone(), oneshot::channel());
+        let (sql_node, (sender, result)) = (sql_node.clone(), oneshot::channel());
         // Run the session in its own task, so that it is closed properly even if the browser disconnects.
         server.tasks.run("console SQL", async move {
-            let result = SessionThread::default().run(in_session(gateway, startup, work).boxed()).await;
+            let result = SessionThread::default().run(in_session(sql_node, startup, work).boxed()).await;
             drop((permit, sender.send(result)));
         });
         Ok(result.await.map_err(|_| ApiError::unavailable("the SQL session ended without an answer"))??)
@@ -87,8 +93,8 @@ pub(super) async fn run(
     timeout(REQUEST_TIMEOUT, answer).await.map_err(|_| ApiError::unavailable("SQL did not answer in time"))?
 }
 
-async fn in_session(gateway: Arc<Gateway>, startup: Startup, work: Work) -> SqlResult<Vec<String>> {
-    let mut session = gateway.connect(startup)?;
+async fn in_session(sql_node: Arc<SqlNode>, startup: Startup, work: Work) -> SqlResult<Vec<String>> {
+    let mut session = sql_node.connect(startup)?;
     let database = session.backend().database.id;
     let work = async move {
         let result = match work {

@@ -7,10 +7,10 @@ use axum::{
     extract::State,
     http::{StatusCode, Uri},
 };
+use catalog::CatalogSnapshot;
 use proto::keyspace;
 use serde::Serialize;
 use serde_json::json;
-use session::catalog::CatalogSnapshot;
 use table::codec::key_text::{HIDDEN, is_readable, shown_border, visible_part};
 use web_console::{
     RETENTION_MS,
@@ -61,7 +61,7 @@ pub(super) async fn region(State(server): State<Arc<Server>>, viewer: Viewer, ur
     let (snapshot, id) = (snapshots::current(&server).await.latest.clone(), parameter(&uri, "id"));
     let region = snapshot.regions.iter().find(|region| Some(region.id) == id);
     let region = region.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "no such region"))?;
-    let tables = snapshots::table_names(&viewer.gateway.known_catalog());
+    let tables = snapshots::table_names(&viewer.sql_node.gateway().known_catalog());
     let catalog = viewer.catalog()?;
     json(&json!({
         "start": border(&catalog, &region.range.start),
@@ -106,7 +106,7 @@ pub(super) async fn charts(State(server): State<Arc<Server>>, _: Viewer, uri: Ur
 /// `GET /api/replication`: returns the replication slots, the subscriptions and the backup schedule. The error of a
 /// subscription may hold rows, so only superusers see its text.
 pub(super) async fn replication(viewer: Viewer) -> Reply {
-    let mut status = replication_status::fetch(&viewer.gateway).await?;
+    let mut status = replication_status::fetch(viewer.sql_node.gateway()).await?;
     if !viewer.is_admin() {
         status.subscriptions.iter_mut().flat_map(|own| &mut own.error).for_each(|error| *error = HIDDEN.to_owned());
     }
@@ -115,12 +115,13 @@ pub(super) async fn replication(viewer: Viewer) -> Reply {
 
 /// `GET /api/attention`: returns the cluster's current problems, the most urgent first.
 pub(super) async fn attention(State(server): State<Arc<Server>>, viewer: Viewer) -> Reply {
-    let activity = match viewer.gateway.lease_age() {
+    let activity = match viewer.sql_node.gateway().lease_age() {
         Some(_) => queries::activity(&server, &viewer).await.map_err(|error| error.message),
         None => Err("this node is cut off from PD".to_owned()),
     };
     // Where SQL does not answer, that is already a finding.
-    let replication = if activity.is_ok() { replication_status::fetch(&viewer.gateway).await.ok() } else { None };
+    let replication =
+        if activity.is_ok() { replication_status::fetch(viewer.sql_node.gateway()).await.ok() } else { None };
     let state = snapshots::current(&server).await;
     let mut findings = attention::findings(&state.latest, &server.console.history.lock(), activity);
     findings.extend(replication.unwrap_or_default().findings());

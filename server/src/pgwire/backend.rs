@@ -5,19 +5,18 @@
 //! `pgwire`'s types for them would cost an allocation and a copy per row.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use catalog::error::{Report, Severity};
 use pgwire::messages::{
     Message,
     copy::{CopyInResponse, CopyOutResponse, MESSAGE_TYPE_BYTE_COPY_DATA},
     data::{FieldDescription, MESSAGE_TYPE_BYTE_DATA_ROW, ParameterDescription, RowDescription},
-    response::{
-        CommandComplete, ErrorResponse, NoticeResponse, NotificationResponse, ReadyForQuery, {self},
-    },
+    response::{self, CommandComplete, ErrorResponse, NoticeResponse, NotificationResponse, ReadyForQuery},
     startup::{BackendKeyData, NegotiateProtocolVersion, ParameterStatus, SecretKey},
 };
-use session::{CopyFormat, Field, Report, Severity, TransactionStatus};
+use session::{CopyFormat, Field, TransactionStatus};
 
 /// Writes messages one after another into a buffer, for a client with this encoding.
-pub struct Backend<'a>(pub &'a mut BytesMut, pub session::Encoding);
+pub struct Backend<'a>(pub &'a mut BytesMut, pub pg::Encoding);
 
 impl Backend<'_> {
     /// Appends a message. A message longer than clients accept for its type (30,000 bytes for most) is omitted, because
@@ -176,12 +175,12 @@ fn routine(report: &Report) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use catalog::error::SqlError;
     use pgwire::messages::extendedquery::ParseComplete;
-    use session::SqlError;
 
     fn written(write: impl FnOnce(&mut Backend<'_>)) -> BytesMut {
         let mut out = BytesMut::new();
-        write(&mut Backend(&mut out, session::Encoding::default()));
+        write(&mut Backend(&mut out, pg::Encoding::default()));
         out
     }
 

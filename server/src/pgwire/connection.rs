@@ -16,6 +16,10 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
+use catalog::{
+    error::{SqlError, SqlState},
+    types::Format,
+};
 use futures::FutureExt;
 use pgwire::messages::{
     PgWireFrontendMessage,
@@ -24,7 +28,7 @@ use pgwire::messages::{
     extendedquery::{Bind, BindComplete, CloseComplete, ParseComplete, PortalSuspended, TARGET_TYPE_BYTE_STATEMENT},
     response::EmptyQueryResponse,
 };
-use session::{Session, SqlError, SqlState, Step, TransactionStatus, types::Format};
+use session::{Session, Step, TransactionStatus};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::watch,
@@ -180,7 +184,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let over = |phase: &Phase| *phase == Phase::Closing || (*phase == Phase::Draining && outside_transaction);
         // Check for a shutdown before waiting. If the session has its own thread, the socket read blocks that thread,
         // so the `select!` below might never notice the shutdown.
-        if session::thread::is_dedicated() && over(&self.phase.borrow()) {
+        if gateway::thread::is_dedicated() && over(&self.phase.borrow()) {
             return Err(MessageError::Statement(SqlError::terminated()));
         }
         let backend = Arc::clone(self.session.backend());
@@ -205,16 +209,18 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         for notification in self.session.backend().take_notifications() {
             match self.wire.encoding.encode(notification.payload.as_bytes()) {
                 Ok(_) => self.wire.say().notification(notification.pid, &notification.channel, &notification.payload),
-                Err(error) => self.wire.say().report(&SqlError::from(error).with_severity(session::Severity::Warning)),
+                Err(error) => {
+                    self.wire.say().report(&SqlError::from(error).with_severity(catalog::error::Severity::Warning))
+                }
             }
         }
     }
 
     fn statement_failed(&mut self, is_extended: bool, error: SqlError) -> Result<(), MessageError> {
-        if error.severity == session::Severity::Fatal {
+        if error.severity == catalog::error::Severity::Fatal {
             return Err(MessageError::Statement(error));
         }
-        if error.sqlstate == session::SqlState::INTERNAL_ERROR {
+        if error.sqlstate == catalog::error::SqlState::INTERNAL_ERROR {
             tracing::warn!(reason = %error.message, "a statement failed with XX000");
         }
         self.counters.errors.fetch_add(1, Ordering::Relaxed);

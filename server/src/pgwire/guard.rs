@@ -165,7 +165,7 @@ impl Frame {
     }
 
     /// Converts the message's strings from the client's encoding to UTF-8. Fails with 22021 or 22P05.
-    pub fn in_utf8(self, encoding: session::Encoding) -> Result<Frame, session::SqlError> {
+    pub fn in_utf8(self, encoding: pg::Encoding) -> Result<Frame, catalog::error::SqlError> {
         super::recode::from_client(self.0, encoding).map(Frame)
     }
 

@@ -15,13 +15,14 @@ use std::{
     time::Duration,
 };
 
+use gateway::cancel::CancelToken;
 use kv::Clock;
 use platform::{
     clock::{SystemClock, Tasks},
     tcp::{TcpInfo, limit_backoff},
 };
 use rustix::net::{Shutdown, shutdown, sockopt};
-use session::{CancelToken, ConnectionSettings, Session};
+use session::{ConnectionSettings, Session};
 use tokio::sync::watch;
 
 /// The longest keepalive times that Linux accepts.

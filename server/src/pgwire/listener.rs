@@ -11,7 +11,13 @@ use std::{
     time::Duration,
 };
 
+use catalog::error::{SqlError, SqlState};
 use futures::FutureExt;
+use gateway::{
+    Gateway,
+    login::throttle::Throttle,
+    thread::{Admission, SessionThread, ThreadControl},
+};
 use parking_lot::Mutex;
 use platform::{
     clock::{SystemClock, Tasks, panic_message, thread_cpu_time},
@@ -19,11 +25,7 @@ use platform::{
 };
 use prometheus::{Histogram, HistogramOpts};
 use raftstore::driver::{become_worker, cease_to_be_worker};
-use session::{
-    Gateway, SqlError, SqlState,
-    login::throttle::Throttle,
-    thread::{Admission, SessionThread, ThreadControl},
-};
+use session::SqlNode;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -98,7 +100,7 @@ pub enum Phase {
 /// The SQL port, with the state that all its connections share.
 pub struct SqlListener {
     /// The node's SQL layer (the gateway), which creates sessions. It is set once the node has joined its cluster.
-    pub gateway: OnceLock<Arc<Gateway>>,
+    pub sql_node: OnceLock<Arc<SqlNode>>,
     config: ListenerConfig,
     budget: MessageBudget,
     sessions: Arc<Semaphore>,
@@ -148,7 +150,7 @@ impl SqlListener {
     /// set.
     pub fn new(config: ListenerConfig) -> Arc<Self> {
         Arc::new(SqlListener {
-            gateway: OnceLock::new(),
+            sql_node: OnceLock::new(),
             budget: MessageBudget::new(config.message_bytes),
             sessions: Arc::new(Semaphore::new(config.max_connections)),
             throttle: Mutex::default(),
@@ -186,12 +188,12 @@ impl SqlListener {
 
     /// Logs long lock waits of the sessions that have `log_lock_waits`, until draining starts.
     pub async fn log_lock_waits(self: Arc<Self>) {
-        let mut log = session::LockWaitLog::default();
+        let mut log = system::cluster::lock_waits::LockWaitLog::default();
         while self.phase() == Phase::Serving {
-            if let Some(gateway) = self.gateway.get() {
+            if let Some(gateway) = self.gateway() {
                 log.poll(gateway).await;
             }
-            kv::Clock::sleep(&SystemClock, session::LockWaitLog::INTERVAL).await;
+            kv::Clock::sleep(&SystemClock, system::cluster::lock_waits::LockWaitLog::INTERVAL).await;
         }
     }
 
@@ -206,6 +208,11 @@ impl SqlListener {
         }
     }
 
+    /// Returns the state that the sessions share, once the node serves SQL.
+    pub fn gateway(&self) -> Option<&Arc<Gateway>> {
+        self.sql_node.get().map(|node| node.gateway())
+    }
+
     /// The current shutdown phase.
     pub fn phase(&self) -> Phase {
         *self.phase.borrow()
@@ -217,7 +224,7 @@ impl SqlListener {
         self.tasks.close();
         if tokio::time::timeout(grace, self.tasks.wait()).await.is_err() {
             self.phase.send_replace(Phase::Closing);
-            if let Some(gateway) = self.gateway.get() {
+            if let Some(gateway) = self.gateway() {
                 gateway.terminate_all();
             }
             let _ = tokio::time::timeout(CLOSING_GRACE, self.tasks.wait()).await;
@@ -238,7 +245,7 @@ impl SqlListener {
     }
     /// The number of open sessions.
     pub fn open_sessions(&self) -> usize {
-        self.gateway.get().map_or(0, |gateway| gateway.sessions())
+        self.gateway().map_or(0, |gateway| gateway.sessions())
     }
 
     fn admit(self: &Arc<Self>, stream: TcpStream, permit: PreauthPermit) {
@@ -295,7 +302,7 @@ impl SqlListener {
             Ok(Err(StartupFailure::Tls)) => return true,
             Ok(Err(StartupFailure::Refused(error))) => {
                 self.counters.refused_connections.fetch_add(1, Ordering::Relaxed);
-                tracing::info!(target: session::backend::SQL_LOG, from = %caller.permit.address, sqlstate = error.sqlstate.0, reason = error.message, "a SQL connection was refused");
+                tracing::info!(target: gateway::backend::SQL_LOG, from = %caller.permit.address, sqlstate = error.sqlstate.0, reason = error.message, "a SQL connection was refused");
                 wire.say().report(&error.fatal());
             }
             Err(panic) => {
@@ -324,31 +331,32 @@ impl SqlListener {
     ) -> Result<(), StartupFailure> {
         let identified = Box::pin(async {
             let hello = startup::hello(self, wire, caller.tls.is_some()).await?;
-            let gateway = self.gateway.get().ok_or_else(startup::starting_up)?;
+            let sql_node = self.sql_node.get().ok_or_else(startup::starting_up)?;
+            let gateway = sql_node.gateway();
             if matches!(startup::asks_for_replication(&hello), Ok(true)) {
                 // On 57P03, libpq tries the next host of its list.
                 gateway.check_connected()?;
             }
             login::identify(gateway, &self.throttle, &hello, wire, caller).await?;
-            Ok::<_, StartupFailure>((hello, gateway))
+            Ok::<_, StartupFailure>((hello, sql_node))
         });
         let identified =
             caller.permit.unless_evicted(async { Ok(timeout_at(caller.deadline, identified).await) }).await?;
-        let (hello, gateway) = identified.map_err(|_| startup_timeout())??;
+        let (hello, sql_node) = identified.map_err(|_| startup_timeout())??;
         let _slot = self.sessions.try_acquire().map_err(|_| too_many(self.config.max_connections))?;
         if self.sessions.available_permits() < self.config.reserved_connections
-            && !gateway.is_superuser(startup::user(&hello)?)
+            && !sql_node.gateway().is_superuser(startup::user(&hello)?)
         {
             let message = "remaining connection slots are reserved for non-replication superuser connections";
             return Err(SqlError::new(SqlState::TOO_MANY_CONNECTIONS, message).into());
         }
-        let session = startup::welcome(gateway, hello, wire, caller.permit.address)?;
+        let session = startup::welcome(sql_node, hello, wire, caller.permit.address)?;
         session.log_connection(&caller.permit.address.to_string(), if caller.tls.is_some() { "TLS" } else { "plain" });
         caller.permit.leave();
         let database = session.backend().database.id;
         let keepalive = Keepalive::start(Arc::clone(socket), &session, &self.tasks);
         let serving = Connection::new(wire, session, keepalive, self.phase.subscribe(), &self.counters).run();
-        session::catalog::user_types::in_session(database, serving).await;
+        catalog::user_types::in_session(database, serving).await;
         Ok(())
     }
 }

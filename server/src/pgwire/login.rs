@@ -8,8 +8,13 @@
 //! The server stores a [`Verifier`], never the password, and the SCRAM exchange reveals neither. Over TLS, channel
 //! binding keeps a man in the middle from relaying the exchange. The crate `pgwire` implements SCRAM.
 //!
-//! `session::login` decides which client has to authenticate, and how.
+//! `gateway::login` decides which client has to authenticate, and how.
 
+use catalog::error::{SqlError, SqlState};
+use gateway::{
+    Gateway,
+    login::{LoginRequest, RequiredCredential, Verifier, throttle::Throttle},
+};
 use kv::{Clock, MonotonicClock};
 use parking_lot::Mutex;
 use pgwire::{
@@ -24,16 +29,13 @@ use pgwire::{
     },
 };
 use platform::clock::SystemClock;
-use session::{Gateway, LoginRequest, RequiredCredential, SqlError, SqlState, Verifier, login::throttle::Throttle};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::Instant,
 };
 
 use super::{
-    startup::{
-        StartupFailure, {self},
-    },
+    startup::{self, StartupFailure},
     wire::MessageStream,
 };
 use crate::preauth_limit::PreauthPermit;

@@ -14,7 +14,7 @@
 //!
 //! A replication connection also takes replication commands, and reads and writes at once while it streams changes.
 //!
-//! Executing statements, encoding values (`session::types`) and managing roles are left to the SQL crates.
+//! Executing statements, encoding values (`catalog::types`) and managing roles are left to the SQL crates.
 
 pub mod backend;
 mod connection;

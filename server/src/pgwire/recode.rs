@@ -5,7 +5,8 @@
 use std::borrow::Cow;
 
 use bytes::{BufMut, BytesMut};
-use session::{Encoding, SqlError};
+use catalog::error::SqlError;
+use pg::Encoding;
 
 /// The size of a message's type byte and length.
 const HEADER_BYTES: usize = 5;

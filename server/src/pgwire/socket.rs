@@ -60,7 +60,7 @@ impl Socket {
             stream.set_nonblocking(false)?;
         }
         let stream = self.blocking.as_mut().ok_or(ErrorKind::NotConnected)?;
-        session::thread::end_slice();
+        gateway::thread::end_slice();
         let length = stream.read(buffer.initialize_unfilled_to(buffer.remaining().min(self.read_bytes)))?;
         self.read_bytes = if length < SHORT_READ_BYTES { SHORT_READ_BYTES } else { LONG_READ_BYTES };
         buffer.advance(length);
@@ -74,7 +74,7 @@ impl AsyncRead for Socket {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if !self.is_silent && session::thread::is_dedicated() {
+        if !self.is_silent && gateway::thread::is_dedicated() {
             match self.read_blocking(buffer) {
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
                     self.is_silent = true

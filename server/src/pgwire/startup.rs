@@ -3,12 +3,14 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use bytes::Bytes;
+use catalog::error::{SqlError, SqlState};
 use pgwire::messages::{
     PgWireFrontendMessage, SslNegotiationMetaMessage,
     response::SslResponse,
     startup::{Authentication, Startup},
 };
-use session::{Gateway, Session, SqlError, SqlState};
+use session::Session;
+use session::SqlNode;
 use tokio::io::{AsyncRead, AsyncWrite};
 use uuid::Uuid;
 
@@ -78,7 +80,7 @@ pub async fn hello<S: AsyncRead + AsyncWrite + Unpin>(
                 return Ok(hello);
             }
             Some(PgWireFrontendMessage::CancelRequest(request)) => {
-                if let Some(gateway) = sql_listener.gateway.get() {
+                if let Some(gateway) = sql_listener.gateway() {
                     gateway.cancel(request.pid as u32, request.secret_key.to_bytes()).await;
                 }
                 return Err(StartupFailure::Silent);
@@ -140,12 +142,12 @@ fn sent_ahead() -> SqlError {
 
 /// Returns whether the client asks for a replication connection. Fails if it asks for an unknown or unsupported kind.
 pub fn asks_for_replication(hello: &Startup) -> Result<bool, SqlError> {
-    hello.parameters.get("replication").map(String::as_str).map_or(Ok(false), session::Startup::asks_for_replication)
+    hello.parameters.get("replication").map(String::as_str).map_or(Ok(false), session::asks_for_replication)
 }
 
 /// Creates the session, and writes all startup responses except the first ReadyForQuery.
 pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
-    gateway: &Arc<Gateway>,
+    sql_node: &Arc<SqlNode>,
     hello: Startup,
     wire: &mut MessageStream<S>,
     address: SocketAddr,
@@ -154,7 +156,7 @@ pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
     let is_replication = asks_for_replication(&hello)?;
     let database = database(&hello)?;
     let settings = hello.parameters.iter().filter(|(name, _)| is_setting(name));
-    let startup = session::Startup {
+    let startup = gateway::config::Startup {
         user: user.to_owned(),
         database: database.to_owned(),
         parameters: settings.map(|(name, value)| (name.clone(), value.clone())).collect(),
@@ -162,7 +164,7 @@ pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
         is_replication,
         is_subscription_worker: false,
     };
-    let mut session = gateway.connect(startup)?;
+    let mut session = sql_node.connect(startup)?;
     let secret = secret(hello.protocol_number_minor);
     session.backend().set_secret(secret.clone());
 

@@ -83,22 +83,14 @@ pub struct MessageStream<S> {
     budget: MessageBudget,
     long_message: Option<OwnedSemaphorePermit>,
     /// The encoding of the strings in the messages to the client.
-    pub encoding: session::Encoding,
+    pub encoding: pg::Encoding,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
     /// Wraps an accepted socket.
     pub fn new(stream: S, budget: MessageBudget) -> Self {
         let (input, output) = (BytesMut::with_capacity(INPUT_BYTES), BytesMut::with_capacity(INPUT_BYTES));
-        Self {
-            stream,
-            input,
-            output,
-            flush_due: false,
-            budget,
-            long_message: None,
-            encoding: session::Encoding::default(),
-        }
+        Self { stream, input, output, flush_due: false, budget, long_message: None, encoding: pg::Encoding::default() }
     }
 
     /// Returns the socket, discarding any buffered input and output.

@@ -1,8 +1,9 @@
 //! The Backup gRPC service. It compresses exported rows into backup files, and decompresses such files for a restore.
-//! `session::backup` does the export and import.
+//! `backup::cluster` does the export and import.
 
 use std::sync::atomic::Ordering;
 
+use backup::{format, prepare_location};
 use bytes::Bytes;
 use kv::SortedRun;
 use platform::{clock::on_thread, stubs::backup_server::Backup};
@@ -17,7 +18,6 @@ use proto::{
 use tonic::{Request, Response, Status, async_trait};
 
 use super::services::{Answer, Services, done, sql_status};
-use crate::backup::{format, prepare_location};
 
 async fn packed(run: SortedRun) -> Result<Option<BackupFile>, Status> {
     on_thread(move || format::pack(&run)).await.map(Some).map_err(|error| Status::internal(error.to_string()))
@@ -32,20 +32,20 @@ impl Backup for Services {
     async fn set_backup_schedule(&self, request: Request<SetBackupScheduleRequest>) -> Answer<Done> {
         let (gateway, SetBackupScheduleRequest { schedule }) = (self.gateway()?, request.into_inner());
         if let Some(schedule) = &schedule {
-            gateway.check_backup_schedule(schedule).await.map_err(sql_status)?;
+            backup::cluster::check_backup_schedule(gateway, schedule).await.map_err(sql_status)?;
             let status = self.node.pd_client().cluster_status().await;
             let cluster = status.map_err(|error| Status::unavailable(error.to_string()))?.cluster_id;
             let prepared = prepare_location(schedule, cluster).await;
             prepared.map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
         }
-        done(gateway.set_backup_schedule(schedule).await)
+        done(backup::cluster::set_backup_schedule(gateway, schedule).await)
     }
     async fn get_backup_schedule(&self, _: Request<GetBackupScheduleRequest>) -> Answer<GetBackupScheduleResponse> {
-        let state = self.gateway()?.backup_schedule().await.map_err(sql_status)?;
+        let state = backup::cluster::backup_schedule(self.gateway()?).await.map_err(sql_status)?;
         Ok(Response::new(GetBackupScheduleResponse { state }))
     }
     async fn begin_backup(&self, _: Request<BeginBackupRequest>) -> Answer<BeginBackupResponse> {
-        let contents = self.gateway()?.begin_backup().await.map_err(sql_status)?;
+        let contents = backup::cluster::begin_backup(self.gateway()?).await.map_err(sql_status)?;
         tracing::info!(backup = contents.ts.0, "a backup begins");
         Ok(Response::new(BeginBackupResponse {
             hold: Some(BackupHold { id: contents.hold, ts: contents.ts.0 }),
@@ -56,15 +56,16 @@ impl Backup for Services {
     }
     async fn renew_backup(&self, request: Request<BackupHold>) -> Answer<Done> {
         let BackupHold { id, ts } = request.into_inner();
-        done(self.gateway()?.renew_backup(id, Timestamp(ts)).await)
+        done(backup::cluster::renew_backup(self.gateway()?, id, Timestamp(ts)).await)
     }
     async fn end_backup(&self, request: Request<BackupHold>) -> Answer<Done> {
-        done(self.gateway()?.end_backup(request.into_inner().id).await)
+        done(backup::cluster::end_backup(self.gateway()?, request.into_inner().id).await)
     }
     async fn export(&self, request: Request<ExportRequest>) -> Answer<ExportResponse> {
         let ExportRequest { ts, range } = request.into_inner();
         let range = range.ok_or_else(|| Status::invalid_argument("an export needs a range"))?;
-        let (run, resume_key) = self.gateway()?.export(Timestamp(ts), range.into()).await.map_err(sql_status)?;
+        let (run, resume_key) =
+            backup::cluster::export(self.gateway()?, Timestamp(ts), range.into()).await.map_err(sql_status)?;
         Ok(Response::new(ExportResponse { file: packed(run).await?, resume_key: resume_key.unwrap_or_default() }))
     }
     async fn activity(&self, _: Request<ActivityRequest>) -> Answer<ActivityResponse> {
@@ -74,10 +75,11 @@ impl Backup for Services {
     }
     async fn begin_restore(&self, request: Request<BeginRestoreRequest>) -> Answer<BeginRestoreResponse> {
         let BeginRestoreRequest { ts, next_id, borders } = request.into_inner();
-        let finished = !self.gateway()?.begin_restore(Timestamp(ts), next_id).await.map_err(sql_status)?;
+        let finished =
+            !backup::cluster::begin_restore(self.gateway()?, Timestamp(ts), next_id).await.map_err(sql_status)?;
         if !finished
             && !borders.is_empty()
-            && let Err(error) = self.gateway()?.split_for_restore(borders).await
+            && let Err(error) = backup::cluster::split_for_restore(self.gateway()?, borders).await
         {
             tracing::info!(%error, "regions were not split for the restore; PD splits them when they are full");
         }
@@ -85,11 +87,11 @@ impl Backup for Services {
     }
     async fn restore_rows(&self, request: Request<RestoreRequest>) -> Answer<Done> {
         let RestoreRequest { ts, content } = request.into_inner();
-        done(self.gateway()?.restore_run(Timestamp(ts), unpacked(content).await?).await)
+        done(backup::cluster::restore_run(self.gateway()?, Timestamp(ts), unpacked(content).await?).await)
     }
     async fn restore_catalog(&self, request: Request<RestoreRequest>) -> Answer<Done> {
         let RestoreRequest { ts, content } = request.into_inner();
-        let finished = self.gateway()?.finish_restore(Timestamp(ts), &unpacked(content).await?).await;
+        let finished = backup::cluster::finish_restore(self.gateway()?, Timestamp(ts), &unpacked(content).await?).await;
         done(finished.inspect(|()| tracing::info!(backup = ts, "a restore has finished")))
     }
 
@@ -99,6 +101,6 @@ impl Backup for Services {
         &self,
         request: Request<tonic::Streaming<proto::wire::RestoreDatabaseRequest>>,
     ) -> Answer<Self::RestoreDatabaseStream> {
-        Ok(Response::new(super::restore_database::start(self.gateway()?, &self.tasks, request.into_inner())))
+        Ok(Response::new(super::restore_database::start(self.sql_node()?, &self.tasks, request.into_inner())))
     }
 }

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use catalog::role::NamespaceGrant;
 use futures::future::{Either, select};
 use kv::{
     Clock, Error, SpaceError,
@@ -14,13 +15,14 @@ use platform::{
     stubs::public_kv_server::PublicKv,
     tls::certificate::{CertificateRole, Subject},
 };
-use proto::version::Feature;
-use proto::wire::{
-    CompareAndSwapRequest, CompareAndSwapResponse, CreateNamespaceRequest, CreateNamespaceResponse, KeyValue,
-    ListNamespacesRequest, ListNamespacesResponse, ListRequest, ListResponse, NamespaceMode, ReadRequest, ReadResponse,
-    WriteRequest, WriteResponse, {self},
+use proto::{
+    version::Feature,
+    wire::{
+        self, CompareAndSwapRequest, CompareAndSwapResponse, CreateNamespaceRequest, CreateNamespaceResponse, KeyValue,
+        ListNamespacesRequest, ListNamespacesResponse, ListRequest, ListResponse, NamespaceMode, ReadRequest,
+        ReadResponse, WriteRequest, WriteResponse,
+    },
 };
-use session::catalog::role::NamespaceGrant;
 use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
 
 use self::Privilege::{Select, Update};

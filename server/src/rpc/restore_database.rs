@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
+use backup::format;
 use bytes::Bytes;
+use catalog::error::{SqlError, SqlResult, SqlState};
+use ddl::database::database_copy::{RecordSource, Records};
 use futures::{
     SinkExt, StreamExt,
     channel::mpsc::{Sender, channel},
@@ -17,14 +20,10 @@ use proto::{
         restore_database_response::{Outcome, Step, Wanted},
     },
 };
-use session::{
-    Gateway, SqlError, SqlResult, SqlState,
-    ddl::database_copy::{RecordSource, Records},
-};
+use session::SqlNode;
 use tonic::{Status, Streaming};
 
 use super::{call_streams::Answers, services::sql_status};
-use crate::backup::format;
 
 type Responses = Sender<Result<RestoreDatabaseResponse, Status>>;
 
@@ -70,26 +69,26 @@ impl RecordSource for RemoteBackup {
     }
 }
 
-async fn restore(gateway: Arc<Gateway>, mut backup: RemoteBackup) -> Result<RestoreDatabaseResponse, Status> {
+async fn restore(sql_node: Arc<SqlNode>, mut backup: RemoteBackup) -> Result<RestoreDatabaseResponse, Status> {
     let RequestStep::Names(Names { database, new_name }) = backup.receive().await.map_err(sql_status)? else {
         return Err(Status::invalid_argument("the first message must name the database"));
     };
     tracing::info!(database, new_name, "the restore of a database begins");
-    let created_roles = gateway.restore_database(Box::new(backup), database, new_name).await.map_err(sql_status)?;
+    let created_roles = sql_node.restore_database(Box::new(backup), database, new_name).await.map_err(sql_status)?;
     Ok(RestoreDatabaseResponse { step: Some(Step::Outcome(Outcome { created_roles })) })
 }
 
 /// Starts the restore, and returns the call's responses. The restore runs in a task of its own, so that it rolls back
 /// in an orderly way when the caller goes away.
 pub(super) fn start(
-    gateway: &Arc<Gateway>,
+    sql_node: &Arc<SqlNode>,
     tasks: &Tasks,
     requests: Streaming<RestoreDatabaseRequest>,
 ) -> Answers<RestoreDatabaseResponse> {
     let (mut responses, receiver) = channel(0);
-    let (gateway, backup) = (Arc::clone(gateway), RemoteBackup { requests, responses: responses.clone() });
+    let (sql_node, backup) = (Arc::clone(sql_node), RemoteBackup { requests, responses: responses.clone() });
     tasks.run("restore of a database", async move {
-        let outcome = restore(gateway, backup).await;
+        let outcome = restore(sql_node, backup).await;
         match &outcome {
             Ok(_) => tracing::info!("the restore of a database has finished"),
             Err(status) => tracing::warn!(error = status.message(), "the restore of a database has failed"),

@@ -2,11 +2,16 @@
 
 use std::sync::Arc;
 
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    name::quoted,
+};
 use futures::{
     FutureExt,
     channel::oneshot,
     future::{Either, select},
 };
+use gateway::{Gateway, login::Verifier};
 use kv::{Pd as _, PdError};
 use node::Node;
 use platform::stubs::{
@@ -27,7 +32,6 @@ use proto::{
         VerifyRegionRequest, VerifyRegionResponse, VerifyRequest, VerifyResponse,
     },
 };
-use session::{Gateway, SqlError, SqlResult, SqlState, Verifier, catalog::name::quoted};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 use tracing::Instrument;
 
@@ -143,7 +147,11 @@ impl Founding for Services {
 
 impl Services {
     pub(super) fn gateway(&self) -> Result<&Arc<Gateway>, Status> {
-        self.sql_listener.gateway.get().ok_or_else(|| Status::unavailable("this node does not serve SQL yet"))
+        self.sql_node().map(|node| node.gateway())
+    }
+
+    pub(super) fn sql_node(&self) -> Result<&Arc<session::SqlNode>, Status> {
+        self.sql_listener.sql_node.get().ok_or_else(|| Status::unavailable("this node does not serve SQL yet"))
     }
 
     fn pd(&self) -> Result<node::PdClient, Status> {
@@ -220,11 +228,11 @@ impl Admin for Services {
         // statement.
         verifier.parse::<Verifier>().map_err(Status::invalid_argument)?;
         let statement = format!("ALTER ROLE {} LOGIN VALID UNTIL 'infinity' PASSWORD '{verifier}'", quoted(&role));
-        done(self.gateway()?.administer(&statement).await.inspect(|()| tracing::info!(role, "ctl has set a password")))
+        done(self.sql_node()?.administer(&statement).await.inspect(|()| tracing::info!(role, "ctl has set a password")))
     }
     async fn reset_login_rules(&self, _: Request<ResetLoginRulesRequest>) -> Answer<Done> {
         done(
-            self.gateway()?
+            self.sql_node()?
                 .administer("ALTER SYSTEM RESET hba")
                 .await
                 .inspect(|()| tracing::info!("ctl has reset the login rules")),
@@ -245,6 +253,6 @@ impl Admin for Services {
 #[async_trait]
 impl Integrity for Services {
     async fn check_tables(&self, request: Request<CheckTablesRequest>) -> Answer<CheckTablesResponse> {
-        self.gateway()?.check_tables(request.get_ref()).await.map(Response::new).map_err(sql_status)
+        self.sql_node()?.check_tables(request.get_ref()).await.map(Response::new).map_err(sql_status)
     }
 }

@@ -203,7 +203,7 @@ async fn may_delete_quarantine(server: &Server) -> bool {
     let is_spare =
         !server.node.is_rebuilding() || (lacks_space && server.cluster_status().await.is_ok_and(|status| status.ready));
     is_spare
-        && server.sql_listener.gateway.get().is_some()
+        && server.sql_listener.gateway().is_some()
         && server.node.client().timeline_start().await.is_ok_and(|start| start == proto::Timestamp::ZERO)
 }
 

@@ -4,9 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::{BufMut, BytesMut};
 use columnar::{Engine, Limits, RowScan};
+use gateway::{Gateway, config::GatewayConfig};
 use kv::local::LocalKv;
 use server::pgwire::{ListenerConfig, SqlListener};
-use session::{Gateway, GatewayConfig};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -51,10 +51,9 @@ impl Port {
             columnar: Some(Arc::new(Engine::new(Limits::default()))),
             spill: Default::default(),
             background: None,
-            publishers: None,
         };
         let port = Self::open_on(node, config).await;
-        local.service.serve_gateway(port.sql_listener.gateway.get().expect("it has started").clone());
+        local.service.serve_gateway(port.sql_listener.gateway().expect("it has started").clone());
         port
     }
 
@@ -65,10 +64,11 @@ impl Port {
 
     pub async fn open_on(node: GatewayConfig, config: ListenerConfig) -> Port {
         let gateway = Gateway::new(node.clone());
-        gateway.start().await.expect("the catalog is made");
+        let sql_node = session::SqlNode::new(gateway.clone(), None);
+        sql_node.start().await.expect("the catalog is made");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
-        gateway.set_client_access(session::ClientAccess {
+        gateway.set_client_access(gateway::config::ClientAccess {
             cluster: proto::ClusterId(7),
             port: address.port(),
             has_tls: config.tls.is_some(),
@@ -77,7 +77,7 @@ impl Port {
             trusts_until_password: true,
         });
         let sql_listener = SqlListener::new(config);
-        sql_listener.gateway.set(gateway).map_err(drop).expect("set once");
+        sql_listener.sql_node.set(sql_node).map_err(drop).expect("set once");
         #[allow(clippy::disallowed_methods, reason = "a real port on a real runtime")]
         tokio::spawn(sql_listener.clone().serve(listener));
         Port { sql_listener, address, node }

@@ -99,7 +99,7 @@ async fn others_do_not_see_the_password() {
     let mut session = port.session().await;
     say(&mut session, &["SELECT 1; ALTER ROLE postgres PASSWORD 'charcoal'"]).await;
     let asked = GatewayRequest { body: Some(Body::ListSessions(ListSessionsRequest {})) };
-    let known = port.sql_listener.gateway.get().expect("it has started").call(asked).await;
+    let known = port.sql_listener.gateway().expect("it has started").call(asked).await;
     let shown: Vec<&[u8]> = known.sessions.iter().map(|session| &session.query[..]).collect();
     assert_eq!(shown, [b"SELECT 1; ALTER ROLE postgres PASSWORD"]);
 }

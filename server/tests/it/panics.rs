@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use gateway::config::GatewayConfig;
 use kv::{Clock, Instant, MonotonicClock};
-use session::GatewayConfig;
 
 use crate::client::{Port, patient};
 

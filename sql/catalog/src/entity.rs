@@ -212,7 +212,7 @@ impl CatalogSnapshot {
     }
 
     /// A relation's name, with its schema unless the search path finds the relation.
-    pub(crate) fn shown_relation(&self, schema: &str, name: &str) -> String {
+    pub fn shown_relation(&self, schema: &str, name: &str) -> String {
         match self.searched().schemas().find(|searched| self.has_relation(searched, name)) {
             Some(found) if found == schema => quoted(name),
             _ => format!("{}.{}", quoted(schema), quoted(name)),

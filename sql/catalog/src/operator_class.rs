@@ -99,7 +99,7 @@ impl CatalogSnapshot {
     }
 
     /// Removes the schemas on the search path from the operator classes in a CREATE INDEX statement.
-    pub(crate) fn with_visible_classes(&self, definition: String) -> String {
+    pub fn with_visible_classes(&self, definition: String) -> String {
         let is_visible = |class: &&Object| self.searched().schemas().any(|schema| schema == class.schema);
         self.of_kind(ObjectKind::OperatorClass).filter(is_visible).fold(definition, |text, class| {
             let name = quoted(&class.name);

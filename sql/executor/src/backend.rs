@@ -28,7 +28,7 @@ pub trait Backend: WriteBackend {
         &self,
         scan: &planner::plan::SystemScan,
         txn: &kv::Txn,
-    ) -> SqlResult<std::sync::Arc<catalog::system::table::SystemTable>>;
+    ) -> SqlResult<std::sync::Arc<catalog::system_table::SystemTable>>;
 }
 
 /// The session's services for statements that write or lock rows.

@@ -17,8 +17,10 @@ mod lsn;
 mod options;
 mod pgoutput;
 mod relation;
+pub mod slots;
 mod sorted_writes;
 mod step;
+pub mod subscription;
 mod values;
 
 pub use decoder::{Decoder, closed_timestamp};

@@ -14,7 +14,7 @@ use pg::{AnalyzerCatalog, SessionSnapshot};
 
 /// The objects that the values of one table can name, as of one version of the catalog.
 #[derive(Debug)]
-pub(crate) struct NameParser {
+pub struct NameParser {
     names: Arc<AnalyzerCatalog>,
     /// The oids of the columns' types whose values have names.
     types: BTreeSet<u32>,

@@ -2,11 +2,12 @@
 
 use std::{pin::pin, sync::atomic::Ordering};
 
+use catalog::error::{SqlError, SqlState};
 use pgwire::messages::{
     PgWireFrontendMessage,
     copy::{CopyBothResponse, CopyDone},
 };
-use session::{CommandOutput, SqlError, SqlState, WalSender};
+use session::{CommandOutput, WalSender};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{Connection, MessageError};

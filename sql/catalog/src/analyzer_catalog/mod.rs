@@ -50,7 +50,7 @@ fn spoken_kind(word: &str) -> Option<ObjectKind> {
 }
 
 /// The kinds of objects that text search functions look up at run time.
-pub(crate) const TEXT_SEARCH: [ObjectKind; 2] = [ObjectKind::TextSearchConfiguration, ObjectKind::TextSearchDictionary];
+pub const TEXT_SEARCH: [ObjectKind; 2] = [ObjectKind::TextSearchConfiguration, ObjectKind::TextSearchDictionary];
 
 /// Collects the parts of a catalog snapshot that a statement needs.
 struct RequestedObjects<'a> {
@@ -211,7 +211,7 @@ pub fn groups(ids: impl Iterator<Item = u32>, snapshot: &CatalogSnapshot) -> Sql
 }
 
 /// Returns one analyser catalog for all the objects or tables with these ids.
-pub(crate) fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
+pub fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
     let mut wanted = RequestedObjects { runs: false, ..RequestedObjects::new("", snapshot) };
     for id in &ids {
         wanted.by_id(*id);

@@ -105,7 +105,7 @@ impl TableRelationships {
     }
 
     /// Returns true if some part of the table has an annotation of this kind.
-    pub(crate) fn has_annotation(&self, topic: AnnotationKind) -> bool {
+    pub fn has_annotation(&self, topic: AnnotationKind) -> bool {
         self.annotations.range(key(topic, 0)..=key(topic, u32::MAX)).next().is_some()
     }
 

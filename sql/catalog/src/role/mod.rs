@@ -146,7 +146,7 @@ pub struct Role {
     /// The maximum number of sessions, or −1 for no limit. It does not apply to superusers.
     #[prost(sint32, tag = "10")]
     pub connection_limit: i32,
-    /// The stored password (`session::Verifier` or `session::Md5Hash`) as text.
+    /// The stored password (`gateway::login::Verifier` or `gateway::login::Md5Hash`) as text.
     #[prost(string, optional, tag = "11")]
     pub verifier: Option<String>,
     /// VALID UNTIL: when the password expires, in microseconds since 1970 UTC; `i64::MAX` for infinity.

@@ -296,7 +296,7 @@ impl CatalogSnapshot {
     }
     /// Returns the schema of a relation name: the given one, or the first on the search path with a relation of that
     /// name. Returns `None` if the name means a system table.
-    pub(crate) fn schema_of_relation<'a>(&'a self, schema: Option<&'a str>, name: &str) -> Option<&'a str> {
+    pub fn schema_of_relation<'a>(&'a self, schema: Option<&'a str>, name: &str) -> Option<&'a str> {
         match schema {
             Some(schema) => Some(self.searched.meant(schema)),
             None if name.starts_with("pg_") && pg::relations::named(crate::name::PG_CATALOG, name).is_some() => {

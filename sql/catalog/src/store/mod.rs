@@ -8,19 +8,19 @@
 //!   table 5  sequences      sequence id u32    → descriptor (record.rs)
 //!   table 6  values         value id u32       → called u8 ‖ last i64    updated in separate transactions
 //!   table 7  dropped        storage id u32 ‖ index id u32 → gateway id   dropped indexes, see `garbage`
-//!   table 8  advisory       lock name          → holders                 see `session::advisory`
-//!   table 9  notifications  number             → channel and payload     see `session::notify`
-//!   table 10 table locks    table id u32       → holders                 see `session::table_locks`
+//!   table 8  advisory       lock name          → holders                 see `gateway::advisory`
+//!   table 9  notifications  number             → channel and payload     see `gateway::notify`
+//!   table 10 table locks    table id u32       → holders                 see `gateway::table_locks`
 //!   table 11 objects        object id u32      → descriptor (object.rs)  views, types, functions …
 //!   table 12 roles          0                  → all roles (role.rs)
 //!   table 13 protections    database id u32 ‖ oid u32 → owner, ACLs, policies (protection.rs)
-//!   table 14 backup holds   id u64             → last renewal            see `session::backup::hold`
+//!   table 14 backup holds   id u64             → last renewal            see `gateway::backup_hold`
 //!   table 15 statistics     storage id u32     → counts, a sample        see `table::statistics`
 //!   table 16 journal        slot u32           → a version's records     see `journal`
 //!   table 17 decoding notes                                              see `decoding_notes`
-//!   table 18 slots                                                       see `session::replication_slots`
-//!   table 19 origins, table 20 subscriptions' state                      see `session::subscription`
-//!   table 21 backup schedule                                             see `session::backup`
+//!   table 18 slots                                                       see `replication::slots`
+//!   table 19 origins, table 20 subscriptions' state                      see `replication::subscription`
+//!   table 21 backup schedule                                             see `backup::cluster`
 //! ```
 //!
 //! Every DDL transaction locks and writes the catalog version, so DDL commits are serialized. DDL also locks the tables

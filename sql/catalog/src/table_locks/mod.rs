@@ -1,7 +1,7 @@
 //! The parts of table locking that the catalog lease needs: the lock modes, the stored lock records, and each node's
 //! local copy of the locks (`Barriers`).
 //!
-//! Sessions take these locks in `session::table_locks`, which also describes the protocol.
+//! Sessions take these locks in `gateway::table_locks`, which also describes the protocol.
 
 mod barriers;
 pub mod mode;

@@ -8,7 +8,7 @@ use arrow::{
     datatypes::SchemaRef,
 };
 use bytes::Bytes;
-use catalog::{Table, error::SqlError, system::oids, types::PgType};
+use catalog::{Table, error::SqlError, oids, types::PgType};
 use datafusion::{
     common::{Result, tree_node::TreeNodeRecursion},
     execution::{SendableRecordBatchStream, TaskContext},
@@ -24,8 +24,6 @@ use datafusion::{
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use kv::ScanOptions;
 use proto::KeyRange;
-use tokio::sync::OnceCell;
-
 use table::{
     codec::row::StoredValue,
     counters::Counter,
@@ -33,6 +31,7 @@ use table::{
     reader::Reader,
     statistics::TableStatistics,
 };
+use tokio::sync::OnceCell;
 
 use super::{
     RegionTable,

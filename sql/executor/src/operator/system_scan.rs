@@ -3,10 +3,7 @@
 
 use std::{ops::Range, sync::Arc};
 
-use catalog::{
-    error::SqlResult,
-    system::{oids, table::SystemTable},
-};
+use catalog::{error::SqlResult, oids, system_table::SystemTable};
 use pg::Value;
 use planner::plan::{SystemRelation, SystemScan};
 

@@ -2,9 +2,9 @@
 
 use bytes::{Bytes, BytesMut};
 use catalog::error::SqlResult;
+use syntax::copy::{Kind, Layout};
 
 use super::bad_format;
-use crate::statement::copy::{Kind, Layout};
 
 /// Appends up to `most` fields of a line to `fields`. A field whose raw text equals [`Layout::null`] becomes `None`.
 /// Fields without escapes or quotes share the line's buffer. Fails with 22P04 for an unterminated quote.
@@ -138,7 +138,7 @@ fn escape(rest: &[u8]) -> (Option<u8>, usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::statement::copy::parse;
+    use syntax::copy::parse;
 
     fn text(field: &Bytes) -> String {
         String::from_utf8_lossy(field).into_owned()

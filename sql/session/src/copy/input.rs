@@ -6,19 +6,18 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{ColumnType, Datum, Format, FormatSettings, PgType, binary, text, values},
 };
+use syntax::{
+    CopyStatement,
+    copy::{Header, Kind, Layout},
+    scalar::{Env, Scalar, TypedScalar, assignment, default},
+};
+use table::write::Target;
 
 use super::{bad_format, columns_of, fields, forced, lines::Lines, tuples::Tuples};
 use crate::{
     name_parser::NameParser,
     recode::{self, StreamDecoder},
-    scalar::default,
-    scalar::{Env, Scalar, TypedScalar, assignment},
-    statement::{
-        CopyStatement,
-        copy::{Header, Kind, Layout},
-    },
 };
-use table::write::Target;
 
 /// Maximum number of characters of a line or value that an error message quotes, as in PostgreSQL.
 const SHOWN: usize = 100;

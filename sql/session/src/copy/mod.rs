@@ -24,8 +24,7 @@ use catalog::{
     TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
 };
-
-use crate::statement::copy::Columns;
+use syntax::copy::Columns;
 use table::codec::row::MAX_ROW_BYTES;
 
 /// Maximum bytes of a COPY line or binary tuple. It fits the largest row even if each byte is a four-byte escape.

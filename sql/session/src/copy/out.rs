@@ -6,9 +6,9 @@ use catalog::{
     error::SqlResult,
     types::{ColumnType, Datum, Format, FormatSettings, binary, text},
 };
+use syntax::copy::{Header, Kind, Layout};
 
 use super::{forced, tuples::SIGNATURE};
-use crate::statement::copy::{Header, Kind, Layout};
 
 /// Formats rows as the output of COPY TO, in a form that [`super::Input`] can read back.
 ///

@@ -18,8 +18,7 @@ use catalog::{
 };
 use pg::CastContext;
 use sqlparser::ast::{BinaryOperator, Expr};
-
-use crate::scalar::{CompileError, Compiler, Env, Function, Scalar, TypedScalar};
+use syntax::scalar::{CompileError, Compiler, Env, Function, Scalar, TypedScalar};
 use table::read::bounds::FittedValue;
 
 /// Maximum number of keys that a key plan looks up. A statement with more goes through the planner and the executor.

@@ -10,6 +10,7 @@ use catalog::{
 };
 use kv::{Scan, ScanOptions, Txn};
 use proto::KeyRange;
+use syntax::scalar::Env;
 use table::{
     codec::{IndexCodec, KeyForm},
     read::bounds::{FittedValue, Spans, prefix_end, range},
@@ -18,9 +19,9 @@ use table::{
 use super::{
     Access, KeyPlan, ReadPlan,
     access::{Bound, KeyValue},
+    execution_state::ExecutionState,
     run::{Rows, project},
 };
-use crate::{execution_state::ExecutionState, scalar::Env};
 
 /// Rows fetched at a time.
 pub(super) const ROWS_AT_ONCE: usize = 256;

@@ -17,9 +17,9 @@ use sqlparser::ast::{
     SelectItemQualifiedWildcardKind, SetExpr, Statement, TableFactor, TableObject, TableWithJoins, UnaryOperator,
     Value,
 };
+use syntax::{identifier::folded, row_lock, type_names};
 
 use super::compile::is_default;
-use crate::statement::{identifier::folded, row_lock, type_names};
 
 /// Returns whether PostgreSQL's grammar accepts `sql`, and finds exactly those parts of `statement` in it that a key
 /// plan can use.

@@ -11,17 +11,15 @@ use sqlparser::ast::{
     OrderByOptions, OrderBySort, Query, Select, SelectItem, SetExpr, Statement, TableFactor, TableObject,
     TableWithJoins, Update,
 };
+use syntax::{
+    identifier::{folded, relation_name},
+    row_lock::{self, RowLockClause},
+    scalar::{CompileError, Compiler, Scalar, StatementInputs, assignment},
+};
 use table::write::Target;
 
 use super::{Access, InsertPlan, KeyPlan, ModifyPlan, ReadPlan, Selection, access, returning::Projection};
-use crate::{
-    keyplan::{canonical, identity, returning::mark},
-    scalar::{CompileError, Compiler, Scalar, StatementInputs, assignment},
-    statement::{
-        identifier::{folded, relation_name},
-        row_lock::{self, RowLockClause},
-    },
-};
+use crate::keyplan::{canonical, identity, returning::mark};
 
 /// The built-in functions that a key plan can call.
 const FUNCTIONS: &[&str] = &["now", "transaction_timestamp", "nextval"];
@@ -318,7 +316,7 @@ pub fn insert_table(insert: &Insert, catalog: &CatalogSnapshot) -> SqlResult<Tab
 
 /// Returns a column's compiled DEFAULT, or NULL if it has none. Fails with 0A000 if the default comes from a sequence.
 pub fn default_scalar(table: &Table, at: usize) -> SqlResult<Scalar> {
-    match (crate::scalar::default::of(table, at)?, &table.columns[at].default) {
+    match (syntax::scalar::default::of(table, at)?, &table.columns[at].default) {
         (None, Some(_)) => Err(SqlError::unsupported("this use of a default that is drawn from a sequence")),
         (scalar, _) => Ok(scalar.unwrap_or(Scalar::Literal(Datum::Null))),
     }

@@ -9,6 +9,7 @@
 use catalog::{CatalogSnapshot, TableDescriptor, error::SqlResult};
 use planner::explain::{ExplainNode, Property};
 use proto::{KeyRange, keyspace::split_prefix};
+use syntax::scalar::Env;
 use table::{
     codec::{
         KeyForm,
@@ -18,7 +19,6 @@ use table::{
 };
 
 use super::{KeyPlan, run};
-use crate::scalar::Env;
 
 /// Maximum number of points, ranges or regions listed for one scan. The rest are only counted.
 const SHOWN_LINES: usize = 8;

@@ -17,17 +17,18 @@ pub mod access;
 pub mod by_index;
 mod canonical;
 pub mod compile;
+pub(crate) mod execution_state;
 pub mod explain;
 mod identity;
 pub mod returning;
 pub mod run;
 pub mod stored;
 
-use catalog::{Sequence, system::oids};
+use catalog::{Sequence, oids};
+use syntax::{row_lock::RowLockClause, scalar::Scalar};
 use table::{codec::IndexCodec, write::Target};
 
 use self::returning::Projection;
-use crate::{scalar::Scalar, statement::row_lock::RowLockClause};
 
 pub use access::{Access, Selection};
 

@@ -6,12 +6,12 @@ use catalog::{
     types::{ColumnType, Datum},
 };
 use sqlparser::ast::{Expr, SelectItem, SelectItemQualifiedWildcardKind, UnaryOperator};
-
-use crate::{
-    field::Field,
+use syntax::{
+    identifier::folded,
     scalar::{CompileError, Compiler, Env, Scalar},
-    statement::identifier::folded,
 };
+
+use crate::field::Field;
 
 /// PostgreSQL's name for an expression without a better one.
 const ANONYMOUS: &str = "?column?";

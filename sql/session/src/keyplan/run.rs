@@ -9,6 +9,10 @@ use catalog::{
     types::{Datum, FormatSettings},
 };
 use kv::{LockedRow, OnLocked, RowLockMode, RowStatus, Scan, ScanOptions, Txn};
+use syntax::{
+    row_lock::RowLockClause,
+    scalar::{Env, Scalar},
+};
 use table::{
     codec::{KeyForm, TableCodec, row::StoredValue},
     constraint::RowChange,
@@ -25,13 +29,9 @@ use super::{
     Access, InsertPlan, KeyPlan, ModifyPlan, ReadPlan, Selection,
     access::KeyValue,
     by_index::{self, IndexRead, key_range},
+    execution_state::ExecutionState,
     returning::Projection,
     stored::StoredRows,
-};
-use crate::{
-    execution_state::ExecutionState,
-    scalar::{Env, Scalar},
-    statement::row_lock::RowLockClause,
 };
 
 /// The rows of a result, stored in one flat vector.

@@ -16,12 +16,12 @@ use catalog::{
     types::{Datum, FormatSettings, PgType, Text, datetime::DAY_US, text},
 };
 use parking_lot::Mutex;
-
-use super::{Analysis, PlanKind, QueryStatement, StatementPlan, StatementPlanner};
-use crate::statement::{
+use syntax::{
     Command,
     normalise::{self, Literal},
 };
+
+use super::{Analysis, PlanKind, QueryStatement, StatementPlan, StatementPlanner};
 
 /// Maximum estimated size of the statement cache. Enough for a few thousand statements.
 const MAX_BYTES: usize = 64 << 20;

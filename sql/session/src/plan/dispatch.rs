@@ -14,13 +14,17 @@ use catalog::{
     types::{PgType, values},
 };
 use sqlparser::ast::Statement;
+use syntax::{
+    Command,
+    locate::locate,
+    parse_one,
+    scalar::{CompileError, StatementInputs},
+};
 
 use super::{PlanKind, PlanOptions, QueryStatement, StatementPlan, cache::StatementCache};
 use crate::{
     field::Field,
     keyplan::{KeyPlan, ModifyPlan, compile},
-    scalar::{CompileError, StatementInputs},
-    statement::{Command, locate::locate, parse_one},
 };
 
 /// Chooses how statements run, and caches their plans for all sessions of a gateway.

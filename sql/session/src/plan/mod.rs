@@ -15,11 +15,11 @@ use catalog::{
 };
 use executor::plan_cache::CachedQuery;
 use sqlparser::ast::Statement;
+use syntax::{AsOfTime, CopyStatement, DeclareStatement, ExplainStatement, PrepareStatement};
 
 use crate::{
     field::Field,
     keyplan::{KeyPlan, ModifyPlan},
-    statement::{AsOfTime, CopyStatement, DeclareStatement, ExplainStatement, PrepareStatement},
 };
 
 pub use cache::CacheScope;

@@ -6,7 +6,7 @@ use catalog::{
     CatalogSnapshot, analyzer_catalog,
     error::{SqlError, SqlResult},
     name::quoted,
-    system::oids,
+    oids,
     table_locks::Mode,
     types::{ColumnType, Datum, PgType, values},
     user_types,

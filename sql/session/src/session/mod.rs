@@ -43,79 +43,17 @@
 //! | `temporary` | dropping temporary tables |
 //! | `triggers` | triggers of TRUNCATE, deferred triggers |
 
-mod access_mode;
-mod as_of;
-mod batch;
-mod clock;
-mod command;
-mod connect;
-mod connection_settings;
-mod constraints;
 mod copy;
-mod copy_insert;
-mod copy_target;
-mod create_as;
-mod cumulative_statistics;
-mod current_of;
 mod cursor;
-mod database_copy;
-mod dry_run;
-mod evaluator;
-mod event_triggers;
-mod execute_arguments;
-mod explain;
-mod extended;
-mod function_call;
-mod function_host;
-mod host;
-mod identity;
-mod ignored_settings;
-mod integrity;
-mod large_objects;
-mod local;
-mod log_settings;
-mod nested;
-mod nested_reads;
-mod old_snapshot;
-mod output;
-mod portal;
+pub mod functions;
+pub mod host;
+mod node;
+mod protocol;
 mod query;
-mod query_portal;
-mod read_ahead;
-mod record_functions;
-mod recording;
-mod regions;
-pub mod replication;
-mod retry;
-mod revalidate;
-mod run;
-mod savepoint;
-mod scroll;
-mod search_path;
-mod serializable;
-mod session_functions;
-mod setting_descriptions;
-mod setting_values;
 pub mod settings;
-mod simple;
-mod sizes;
-mod snapshots;
-mod staging;
-mod start_options;
-mod statement_log;
-pub mod step;
-mod subscription;
-mod table_locks;
-mod table_rewrite;
-mod tables;
-mod tables_in_use;
-mod temporary;
-mod time_zone;
 mod transaction;
-mod triggers;
-mod utility;
-mod write_host;
-mod xid;
+pub mod utility;
+pub(crate) mod walsender;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -125,26 +63,29 @@ use catalog::{
     table_locks::SessionId,
 };
 use futures::{FutureExt, future::BoxFuture};
+use gateway::{Gateway, backend::Backend, cancel::CancelToken, config::Startup, table_locks::TableLocks, thread};
 use kv::Instant;
 use proto::wire::SessionState;
 
 use self::{
-    batch::Batch,
     copy::CopyIn,
-    portal::{Portal, PreparedStatement},
+    protocol::{
+        batch::Batch,
+        portal::{Portal, PreparedStatement},
+        simple::Queue,
+    },
     settings::Settings,
-    simple::Queue,
     transaction::{State, Transaction},
 };
-use crate::{
-    backend::Backend, cancel::CancelToken, config::Startup, field::Field, gateway::Gateway, table_locks::TableLocks,
-    thread,
-};
+use crate::field::Field;
 
-pub use connection_settings::ConnectionSettings;
-pub use function_call::FunctionCall;
-pub use local::LocalSession;
-pub use step::{CopyFormat, RowBatch, RowShape, Step};
+pub use self::node::SqlNode;
+pub use self::node::local::LocalSession;
+pub use self::protocol::function_call::FunctionCall;
+pub use self::protocol::step::{CopyFormat, RowBatch, RowShape, Step};
+pub use self::settings::connection_settings::ConnectionSettings;
+pub use self::settings::start_options::asks_for_replication;
+pub use self::walsender::{CommandOutput, CommandResponse, StreamMessage, WalSender};
 
 /// How long a closing session waits for the locks that it needs to drop its temporary objects.
 const CLEANUP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(600);
@@ -184,6 +125,7 @@ enum ActiveWork {
 ///
 /// The future that owns it must run in a [`thread::SessionThread`]. [`LocalSession`] does that for each call.
 pub struct Session {
+    node: Arc<SqlNode>,
     gateway: Arc<Gateway>,
     catalog: Arc<LeasedCatalog>,
     backend: Arc<Backend>,
@@ -200,15 +142,16 @@ pub struct Session {
     has_temporary: bool,
     /// Counts the changes that affect name resolution: of the schema, the search path or the user.
     schema_changes: u64,
-    view: search_path::View,
+    view: settings::search_path::View,
 }
 
 impl Session {
-    pub(crate) fn new(
-        gateway: Arc<Gateway>,
+    pub fn new(
+        node: Arc<SqlNode>,
         catalog: Arc<LeasedCatalog>,
         (startup, role, database): (&Startup, u32, Database),
     ) -> SqlResult<Self> {
+        let gateway = Arc::clone(node.gateway());
         let backend = gateway.enter((startup, role, database), &catalog);
         let me = SessionId { gateway: gateway.id(), pid: backend.pid };
         let tables = TableLocks::new(gateway.config().clone(), Arc::clone(&catalog), me);
@@ -229,10 +172,14 @@ impl Session {
             old_snapshots: Default::default(),
 
             round_trips: None,
-            cumulative: cumulative_statistics::CumulativeStatistics::new(counters, gateway.spill_space(&backend)),
+            cumulative: functions::cumulative_statistics::CumulativeStatistics::new(
+                counters,
+                gateway.spill_space(&backend),
+            ),
             lock_release: None,
         };
         let mut session = Session {
+            node,
             gateway,
             catalog,
             changes: Vec::new(),
@@ -247,9 +194,9 @@ impl Session {
             deadline: None,
             has_temporary: false,
             schema_changes: 0,
-            view: search_path::View::default(),
+            view: settings::search_path::View::default(),
         };
-        let clock = clock::StatementClock::new(Arc::clone(&session.gateway.config().clock));
+        let clock = host::clock::StatementClock::new(Arc::clone(&session.gateway.config().clock));
         session.settings.format.clock = Some(Arc::new(clock));
         session.begin_settings(startup).map_err(SqlError::fatal)?;
         session.backend.set_application_name(session.settings.show("application_name")?);
@@ -287,6 +234,24 @@ impl Session {
         SqlError::internal("internal error: the statement was ended, see the server's log")
     }
 
+    /// Ends whatever the session is doing, and rolls back its transaction.
+    pub fn abort(&mut self) {
+        (self.active, self.copy_in) = (ActiveWork::Nothing, None);
+        self.rollback();
+    }
+
+    /// Returns the SQL service of the session's node.
+    pub fn node(&self) -> &Arc<SqlNode> {
+        &self.node
+    }
+    /// Returns the state that the sessions of this node share.
+    pub fn gateway(&self) -> &Arc<Gateway> {
+        &self.gateway
+    }
+    /// Returns whether a transaction is open and has not failed, be it a block or an implicit one.
+    pub fn has_open_transaction(&self) -> bool {
+        matches!(self.transaction.state, State::Open(_))
+    }
     /// Returns the transaction status.
     pub fn status(&self) -> TransactionStatus {
         self.transaction.status()

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use super::support::{connect, gateway, local, planted_gateway};
 use bytes::{Buf, BytesMut};
-use session::{LocalSession, SqlError, SqlState, Step};
+use catalog::error::{SqlError, SqlState};
+use session::{LocalSession, Step};
+
+use super::support::{connect, local, node, planted_node};
 
 /// Runs a Query message and returns its rows as text, or its error.
 async fn rows(session: &mut LocalSession, sql: &str) -> Result<Vec<String>, SqlError> {
@@ -51,8 +53,8 @@ async fn too_old(session: &mut LocalSession, sql: &str) {
 #[tokio::test]
 async fn the_past_is_read_by_every_kind_of_plan() {
     let local = local();
-    let gateway = planted_gateway(&local, session::planted::PlantedSlot::default()).await;
-    let mut s = connect(&gateway);
+    let node = planted_node(&local, catalog::planted::PlantedSlot::default()).await;
+    let mut s = connect(&node);
     run(
         &mut s,
         &[
@@ -93,8 +95,8 @@ async fn the_past_is_read_by_every_kind_of_plan() {
 #[tokio::test]
 async fn what_cannot_be_is_refused() {
     let local = local();
-    let gateway = gateway(&local).await;
-    let mut s = connect(&gateway);
+    let node = node(&local).await;
+    let mut s = connect(&node);
     let before = local.client.timestamp().await.unwrap();
     run(&mut s, &["create table t (k int primary key)", "insert into t values (1)"]).await;
     let made = local.client.timestamp().await.unwrap();
@@ -130,8 +132,8 @@ async fn what_cannot_be_is_refused() {
 #[tokio::test]
 async fn a_transaction_that_is_too_old_is_told_so() {
     let local = local();
-    let gateway = gateway(&local).await;
-    let mut s = connect(&gateway);
+    let node = node(&local).await;
+    let mut s = connect(&node);
     run(&mut s, &["create table t (k int primary key, v int)", "insert into t values (1, 1)"]).await;
     run(&mut s, &["begin isolation level repeatable read", "select * from t", "insert into t values (2, 2)"]).await;
     local.pd.set_safe_point(local.client.timestamp().await.unwrap());
@@ -156,8 +158,8 @@ async fn becomes(local: &kv::local::LocalKv, session: &mut LocalSession, sql: &s
 #[tokio::test]
 async fn the_nearest_replicas_are_read_some_seconds_behind_by_what_only_reads() {
     let local = local();
-    let gateway = gateway(&local).await;
-    let mut s = connect(&gateway);
+    let node = node(&local).await;
+    let mut s = connect(&node);
     let made = ["create table t (k int primary key, v int)", "create sequence q", "insert into t values (1, 1)"];
     run(&mut s, &made).await;
     run(&mut s, &["set flaredb.read_from = 'nearest'"]).await;

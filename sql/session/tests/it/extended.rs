@@ -3,10 +3,17 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::support::{connect, gateway, local};
 use bytes::{Buf, Bytes, BytesMut};
+use catalog::{
+    error::{SqlError, SqlState},
+    types::Format,
+};
 use futures::future::BoxFuture;
-use session::{Gateway, LocalSession, SqlError, SqlState, Step, TransactionStatus, types::Format};
+use gateway::Gateway;
+use session::SqlNode;
+use session::{LocalSession, Step, TransactionStatus};
+
+use super::support::{connect, local, node};
 
 /// Runs a Query message and returns its command tags and rows as text, or its error.
 async fn simple(session: &mut LocalSession, sql: &str) -> Result<Vec<String>, SqlError> {
@@ -59,32 +66,32 @@ async fn prepared(session: &mut LocalSession, params: &[&[u8]], format: Format) 
 
 #[tokio::test]
 async fn a_prepared_statement_is_planned_once() {
-    let gateway = gateway(&local()).await;
-    let mut session = connect(&gateway);
+    let node = node(&local()).await;
+    let mut session = connect(&node);
     simple(&mut session, "create table t (k int primary key, v bigint)").await.unwrap();
     simple(&mut session, "insert into t values (1, 10), (2, 20)").await.unwrap();
     session.parse("s", "update t set v = v + $1 where k = $2 returning v", &[]).await.unwrap();
     let described = session.describe_statement("s").await.unwrap();
     assert_eq!(described.param_oids, [20, 23]);
-    let before = gateway.planner_runs();
+    let before = node.planner_runs();
     for _ in 0..3 {
         prepared(&mut session, &[&5i64.to_be_bytes(), &1i32.to_be_bytes()], Format::Binary).await.unwrap();
     }
     let rows = prepared(&mut session, &[b"-3", b"1"], Format::Text).await.unwrap();
     assert_eq!(rows, ["22", "UPDATE 1"]);
-    assert_eq!(gateway.planner_runs(), before);
+    assert_eq!(node.planner_runs(), before);
     // In the simple protocol, statements that differ only in their literals share a plan.
     simple(&mut session, "select v from t where k = 1").await.unwrap();
-    let before = gateway.planner_runs();
+    let before = node.planner_runs();
     assert_eq!(simple(&mut session, "select v from t where k = 2;").await.unwrap(), ["20", "SELECT 1"]);
-    assert_eq!(gateway.planner_runs(), before);
+    assert_eq!(node.planner_runs(), before);
     assert_eq!(simple(&mut session, "show flaredb.planner_runs").await.unwrap()[0], before.to_string());
 }
 
 #[tokio::test]
 async fn bind_resolves_names_by_the_present_search_path() {
-    let gateway = gateway(&local()).await;
-    let mut session = connect(&gateway);
+    let node = node(&local()).await;
+    let mut session = connect(&node);
     for tenant in ["east", "west"] {
         simple(&mut session, &format!("create schema {tenant}; set search_path = {tenant}")).await.unwrap();
         simple(&mut session, "create table t (k int primary key, v text)").await.unwrap();
@@ -94,9 +101,9 @@ async fn bind_resolves_names_by_the_present_search_path() {
     for tenant in ["west", "east", "west"] {
         simple(&mut session, &format!("set search_path = {tenant}")).await.unwrap();
         assert_eq!(prepared(&mut session, &[b"1"], Format::Text).await.unwrap(), [tenant, "SELECT 1"]);
-        let before = gateway.planner_runs();
+        let before = node.planner_runs();
         prepared(&mut session, &[b"1"], Format::Text).await.unwrap();
-        assert_eq!(gateway.planner_runs(), before);
+        assert_eq!(node.planner_runs(), before);
     }
 }
 
@@ -104,8 +111,8 @@ async fn bind_resolves_names_by_the_present_search_path() {
 /// old storage.
 #[tokio::test]
 async fn a_statement_prepared_in_a_transaction_that_changed_the_table_outlives_its_rollback() {
-    let gateway = gateway(&local()).await;
-    let mut session = connect(&gateway);
+    let node = node(&local()).await;
+    let mut session = connect(&node);
     simple(&mut session, "create table t (k int primary key)").await.unwrap();
     simple(&mut session, "insert into t values (1)").await.unwrap();
     simple(&mut session, "begin").await.unwrap();
@@ -125,8 +132,8 @@ async fn a_statement_prepared_in_a_transaction_that_changed_the_table_outlives_i
 
 #[tokio::test]
 async fn portals_give_rows_in_parts_and_pipelines_are_one_transaction() {
-    let gateway = gateway(&local()).await;
-    let mut session = connect(&gateway);
+    let node = node(&local()).await;
+    let mut session = connect(&node);
     simple(&mut session, "create table t (k int primary key)").await.unwrap();
     simple(&mut session, "insert into t values (1), (2), (3)").await.unwrap();
     session.parse("", "select k from t order by k", &[]).await.unwrap();
@@ -163,17 +170,17 @@ async fn portals_give_rows_in_parts_and_pipelines_are_one_transaction() {
 #[tokio::test]
 async fn single_statements_that_conflict_are_repeated() {
     let local = local();
-    let gateway = gateway(&local).await;
-    let mut session = connect(&gateway);
+    let node = node(&local).await;
+    let mut session = connect(&node);
     simple(&mut session, "create table t (k int primary key, v int)").await.unwrap();
     simple(&mut session, "insert into t values (1, 0)").await.unwrap();
-    let add = |gateway: Arc<Gateway>| async move {
-        let mut session = connect(&gateway);
+    let add = |node: Arc<SqlNode>| async move {
+        let mut session = connect(&node);
         for _ in 0..25 {
             simple(&mut session, "update t set v = v + 1 where k = 1").await.expect("it is repeated");
         }
     };
-    futures::future::join_all((0..4).map(|_| add(Arc::clone(&gateway)))).await;
+    futures::future::join_all((0..4).map(|_| add(Arc::clone(&node)))).await;
     assert_eq!(simple(&mut session, "select v from t where k = 1").await.unwrap()[0], "100");
 }
 
@@ -184,7 +191,7 @@ fn gateways_start_together_and_see_each_others_tables() {
 
 async fn gateways_together() {
     let local = local();
-    let gateways = futures::future::join_all((0..3).map(|_| gateway(&local))).await;
+    let gateways = futures::future::join_all((0..3).map(|_| node(&local))).await;
     let mut sessions: Vec<LocalSession> = gateways.iter().map(connect).collect();
     simple(&mut sessions[0], "create table t (k int primary key, v int)").await.unwrap();
     simple(&mut sessions[1], "insert into t values (1, 1)").await.unwrap();
@@ -208,12 +215,12 @@ fn deep_and_long_statements_are_refused_not_crashed_on() {
 /// Runs `test` on a thread with the stack size of the server's threads.
 fn on_a_server_thread<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 'static) {
     let run = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test());
-    std::thread::Builder::new().stack_size(session::THREAD_STACK_BYTES).spawn(run).unwrap().join().unwrap();
+    std::thread::Builder::new().stack_size(syntax::parse::THREAD_STACK_BYTES).spawn(run).unwrap().join().unwrap();
 }
 
 async fn deep_and_long() {
-    let gateway = gateway(&local()).await;
-    let mut session = connect(&gateway);
+    let node = node(&local()).await;
+    let mut session = connect(&node);
     let deep = format!("select {}1{}", "(".repeat(10_000), ")".repeat(10_000));
     assert_eq!(simple(&mut session, &deep).await.unwrap_err().sqlstate, SqlState::STATEMENT_TOO_COMPLEX);
     let nested = format!("select {}1{}", "(".repeat(40), ")".repeat(40));
@@ -229,8 +236,8 @@ async fn deep_and_long() {
 
 #[tokio::test]
 async fn a_cancel_ends_the_running_statement() {
-    let gateway = gateway(&local()).await;
-    let mut session = connect(&gateway);
+    let node = node(&local()).await;
+    let mut session = connect(&node);
     simple(&mut session, "create table t (k int primary key)").await.unwrap();
     simple(&mut session, "insert into t values (1)").await.unwrap();
     session.simple("select k from t order by k").await.unwrap();
@@ -271,8 +278,8 @@ impl kv::Clock for FastClock {
 async fn what_a_savepoint_takes_back_is_deleted() {
     let mut local = local();
     local.clock = Arc::new(FastClock(local.clock.clone()));
-    let gateway = gateway(&local).await;
-    let mut session = connect(&gateway);
+    let node = node(&local).await;
+    let mut session = connect(&node);
     let statements = [
         "create table t (k int primary key)",
         "insert into t values (1)",
@@ -309,7 +316,7 @@ async fn what_a_savepoint_takes_back_is_deleted() {
             while let Some(page) = scan.next_page().await.unwrap() {
                 rows += page.rows.len();
             }
-            if rows <= 2 && session::catalog::garbage::notes(&txn).await.unwrap().is_empty() {
+            if rows <= 2 && catalog::garbage::notes(&txn).await.unwrap().is_empty() {
                 return rows;
             }
             tokio::task::yield_now().await;
@@ -326,7 +333,7 @@ async fn what_a_savepoint_takes_back_is_deleted() {
 #[tokio::test]
 async fn the_futures_of_a_statement_are_small() {
     let local = local();
-    let mut session = connect(&gateway(&local).await);
+    let mut session = connect(&node(&local).await);
     let session: &mut session::Session = &mut session;
     let execute = size_of_val(&session.execute("", 0, true));
     let next = size_of_val(&session.next());

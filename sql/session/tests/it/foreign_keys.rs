@@ -2,7 +2,7 @@
 //! constraints, on tables with every referential action.
 
 use super::support::{
-    connect, gateway, local,
+    connect, local, node,
     random::{SESSIONS, SessionStatement, play, run, search},
 };
 use proptest::prelude::*;
@@ -77,12 +77,12 @@ fn statement() -> impl Strategy<Value = SessionStatement> {
 /// Runs the statements, and describes any internal error or orphaned rows.
 async fn orphans_after(statements: Vec<SessionStatement>) -> Option<String> {
     let local = local();
-    let gateway = gateway(&local).await;
+    let node = node(&local).await;
     let before = TABLES.into_iter().chain(["INSERT INTO p VALUES (0, 0, 0), (1, 1, 0), (2, 2, 0), (3, 3, 0)"]);
-    if let Some(fault) = play(&gateway, before, &statements).await {
+    if let Some(fault) = play(&node, before, &statements).await {
         return Some(fault);
     }
-    let mut session = connect(&gateway);
+    let mut session = connect(&node);
     for sql in ORPHANS {
         let count = run(&mut session, sql).await.expect(sql);
         if count != Some(0) {
@@ -97,8 +97,8 @@ async fn orphans_after(statements: Vec<SessionStatement>) -> Option<String> {
 #[tokio::test]
 async fn a_constraint_comes_under_writers() {
     let local = local();
-    let gateway = gateway(&local).await;
-    let mut maker = connect(&gateway);
+    let node = node(&local).await;
+    let mut maker = connect(&node);
     for sql in [
         "CREATE TABLE p (id int PRIMARY KEY)",
         "CREATE TABLE c (id int PRIMARY KEY, p int)",
@@ -108,7 +108,7 @@ async fn a_constraint_comes_under_writers() {
     }
     let done = std::cell::Cell::new(false);
     let write = async |offset: i32| {
-        let mut session = connect(&gateway);
+        let mut session = connect(&node);
         let mut written = 0;
         while !done.get() {
             let (p, c) = ((written * 7 + offset) % 10, (written * 3 + offset) % 40);

@@ -2,7 +2,7 @@
 
 use std::{fmt::Write, fs, path::Path};
 
-use super::support::{connect, gateway, local, rows};
+use super::support::{connect, local, node, rows};
 
 /// Lists the functions that a statement can call, with their argument types. It omits I/O functions, access method
 /// functions, and functions with side effects.
@@ -50,8 +50,8 @@ fn call(name: &str, kind: &str, types: &[&str]) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_list_of_missing_functions_is_true() {
     let local = local();
-    let gateway = gateway(&local).await;
-    let mut session = connect(&gateway);
+    let node = node(&local).await;
+    let mut session = connect(&node);
     let callable = rows(&mut session, CALLABLE).await.expect("the functions are there");
     assert!(callable.len() > 2000, "{}", callable.len());
     let mut missing = String::new();

@@ -3,17 +3,18 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::support::{
-    connect, gateway, local, planted_gateway,
-    random::{SESSIONS, SessionStatement, play, run, search},
-};
 use bytes::Bytes;
+use catalog::{error::SqlState, store};
 use kv::ScanOptions;
 use proptest::prelude::*;
-use session::{SqlState, catalog::store};
 use table::{
     codec::{IndexCodec, TableCodec},
     write::expression_indexes,
+};
+
+use super::support::{
+    connect, local, node, planted_node,
+    random::{SESSIONS, SessionStatement, play, run, search},
 };
 
 /// Number of random statement sequences to run.
@@ -77,7 +78,7 @@ async fn disagreement(local: &kv::local::LocalKv) -> Option<String> {
 fn shared(index: &IndexCodec, entries: &BTreeMap<Bytes, Bytes>) -> Option<String> {
     let values = entries.keys().map(|key| index.values(key).expect("an entry"));
     let values =
-        values.filter(|values| !index.descriptor.nulls_distinct || !values.iter().any(session::types::Datum::is_null));
+        values.filter(|values| !index.descriptor.nulls_distinct || !values.iter().any(catalog::types::Datum::is_null));
     let values: Vec<_> = values.collect();
     let again = values.windows(2).find(|two| two[0] == two[1]).filter(|_| index.descriptor.unique)?;
     Some(format!("two rows share {:?} in {}", again[0], index.descriptor.name))
@@ -155,10 +156,10 @@ fn statement() -> impl Strategy<Value = SessionStatement> {
     (0..SESSIONS, any)
 }
 
-async fn agrees_after(statements: &[SessionStatement], plant: session::planted::PlantedSlot) -> Option<String> {
+async fn agrees_after(statements: &[SessionStatement], plant: catalog::planted::PlantedSlot) -> Option<String> {
     let local = local();
-    let gateway = planted_gateway(&local, plant).await;
-    match play(&gateway, [TABLE, LATE].into_iter().chain(INDEXES), statements).await {
+    let node = planted_node(&local, plant).await;
+    match play(&node, [TABLE, LATE].into_iter().chain(INDEXES), statements).await {
         None => disagreement(&local).await,
         fault => fault,
     }
@@ -166,7 +167,7 @@ async fn agrees_after(statements: &[SessionStatement], plant: session::planted::
 
 /// Runs random statements on a gateway with the given injected bug. The error describes the fault that they found.
 fn searched(
-    plant: session::planted::PlantedSlot,
+    plant: catalog::planted::PlantedSlot,
     statement: impl Strategy<Value = SessionStatement>,
 ) -> Result<(), String> {
     search(RUNS, statement, async |statements| agrees_after(&statements, plant).await)
@@ -174,31 +175,31 @@ fn searched(
 
 #[test]
 fn indexes_agree_with_their_tables() {
-    searched(session::planted::PlantedSlot::default(), statement()).expect("they agree");
+    searched(catalog::planted::PlantedSlot::default(), statement()).expect("they agree");
 }
 
 #[test]
 fn values_are_not_shared_in_the_end() {
-    searched(session::planted::PlantedSlot::default(), late_statement()).expect("they are not");
+    searched(catalog::planted::PlantedSlot::default(), late_statement()).expect("they are not");
 }
 
 #[cfg(feature = "planted-bugs")]
 #[test]
 fn a_forgotten_entry_is_found() {
-    let plant = session::planted::PlantedSlot::of(session::planted::Planted::ForgetEntry);
+    let plant = catalog::planted::PlantedSlot::of(catalog::planted::Planted::ForgetEntry);
     searched(plant, statement()).expect_err("it is found");
 }
 
 #[tokio::test]
 async fn an_index_is_built_under_writers() {
     let local = local();
-    let gateway = gateway(&local).await;
-    let mut maker = connect(&gateway);
+    let node = node(&local).await;
+    let mut maker = connect(&node);
     run(&mut maker, "CREATE TABLE w (k int PRIMARY KEY, v int, n int)").await.expect("a table");
     run(&mut maker, "INSERT INTO w SELECT g, g, 0 FROM generate_series(1, 2500) AS g").await.expect("rows");
     let done = std::cell::Cell::new(false);
     let write = async |offset: i32| {
-        let mut session = connect(&gateway);
+        let mut session = connect(&node);
         let mut written = 0;
         while !done.get() {
             let k = (written * 37 + offset) % 3000;
@@ -251,8 +252,8 @@ async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_build_that_ends_early_leaves_nothing() {
     let local = local();
-    let gateway = gateway(&local).await;
-    let (mut maker, mut other) = (connect(&gateway), connect(&gateway));
+    let node = node(&local).await;
+    let (mut maker, mut other) = (connect(&node), connect(&node));
     run(&mut maker, "CREATE TABLE t (k int PRIMARY KEY, v int, s text)").await.expect("a table");
     let rows = "INSERT INTO t SELECT g, g, repeat('x', 200) || g FROM generate_series(1, 200000) AS g";
     run(&mut maker, rows).await.expect("rows");
@@ -284,8 +285,8 @@ async fn a_build_that_ends_early_leaves_nothing() {
 #[tokio::test]
 async fn an_older_snapshot_uses_a_new_index_only_of_an_unchanged_table() {
     let local = local();
-    let gateway = gateway(&local).await;
-    let mut session = connect(&gateway);
+    let node = node(&local).await;
+    let mut session = connect(&node);
     for sql in [
         "CREATE TABLE t (k int PRIMARY KEY, v int)",
         "INSERT INTO t VALUES (1, 7)",
@@ -299,7 +300,7 @@ async fn an_older_snapshot_uses_a_new_index_only_of_an_unchanged_table() {
     for sql in ["ROLLBACK", "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT k FROM t"] {
         run(&mut session, sql).await.expect(sql);
     }
-    run(&mut connect(&gateway), "UPDATE t SET v = 8").await.expect("a change behind the snapshot");
+    run(&mut connect(&node), "UPDATE t SET v = 8").await.expect("a change behind the snapshot");
     run(&mut session, "CREATE INDEX t_v ON t (v)").await.expect("an index");
     assert_eq!(run(&mut session, "SELECT k FROM t WHERE v = 7").await.expect("the row without its entry"), Some(1));
     run(&mut session, "ROLLBACK").await.expect("an end");
@@ -314,14 +315,14 @@ async fn an_older_snapshot_uses_a_new_index_only_of_an_unchanged_table() {
 #[tokio::test]
 async fn the_next_holder_of_a_table_lock_knows_a_change_that_was_never_published() {
     let local = local();
-    let mut session = connect(&gateway(&local).await);
+    let mut session = connect(&node(&local).await);
     run(&mut session, "CREATE TABLE t (k int PRIMARY KEY)").await.expect("a table");
 
     let txn = local.client.begin().await.expect("a transaction");
     let catalog = store::load(&txn).await.expect("the catalog");
-    let mut table = session::catalog::TableDescriptor::clone(catalog.tables().next().expect("the table"));
+    let mut table = catalog::TableDescriptor::clone(catalog.tables().next().expect("the table"));
     (table.columns[0].name, table.version) = ("renamed".to_owned(), table.version + 1);
-    let changes = session::catalog::changes::CatalogChanges { put: vec![table.into()], ..Default::default() };
+    let changes = catalog::changes::CatalogChanges { put: vec![table.into()], ..Default::default() };
     store::write((&local.client, &txn), 0, &catalog, &changes, None).await.expect("the change fits");
     store::commit(&txn).await.expect("the change is committed");
 

@@ -4,16 +4,13 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
+use catalog::{TableDescriptor, changes::CatalogChanges, error::SqlState, store, types::Datum};
 use kv::{Txn, local::LocalKv};
-use session::{
-    LocalSession, SqlState,
-    catalog::{TableDescriptor, changes::CatalogChanges, store},
-    types::Datum,
-};
+use session::LocalSession;
 use table::{codec::Entry, write::Target};
 
 use super::{
-    support::{connect, gateway, local, rows},
+    support::{connect, local, node, rows},
     write_paths::create_types,
 };
 
@@ -35,8 +32,8 @@ struct Database {
 impl Database {
     async fn with(schema: &str) -> Database {
         let local = local();
-        let gateway = gateway(&local).await;
-        let mut database = Database { session: connect(&gateway), other: connect(&gateway), local };
+        let node = node(&local).await;
+        let mut database = Database { session: connect(&node), other: connect(&node), local };
         create_types(&mut database.session).await;
         for statement in schema.split(';') {
             database.run(statement).await;
@@ -219,7 +216,7 @@ async fn reindex_rewrites_a_table_whose_keys_have_another_collator_version() {
         let txn = database.local.client.begin().await.expect("a transaction");
         let catalog = store::load(&txn).await.expect("the catalog");
         let mut table = TableDescriptor::clone(catalog.table("public", "t").expect("the table"));
-        let kind = session::catalog::annotation::AnnotationKind::CollatorVersion;
+        let kind = catalog::annotation::AnnotationKind::CollatorVersion;
         table.annotate(kind, table.indexes[0].id, Some("icu4x-1.0.0".into()));
         table.version += 1;
         let changes = CatalogChanges { put: vec![table.into()], ..Default::default() };

@@ -4,14 +4,15 @@
 //! `FLAREDB_MUTANTS=100000` makes a long run.
 
 use bytes::BytesMut;
+use catalog::error::SqlResult;
 use proptest::{
     prelude::*,
     strategy::ValueTree,
     test_runner::{RngAlgorithm, TestRng, TestRunner},
 };
-use session::{LocalSession, SqlResult, Step};
+use session::{LocalSession, Step};
 
-use super::support::{connect, gateway, local, rows};
+use super::support::{connect, local, node, rows};
 
 /// The number of mutated statements in a short run.
 const MUTANTS: usize = 1000;
@@ -131,8 +132,8 @@ async fn has_key_plan(session: &mut LocalSession, sql: &str) -> bool {
 
 #[tokio::test]
 async fn key_plans_read_statements_as_the_executor_does() {
-    let gateway = gateway(&local()).await;
-    let (by_key, general) = (&mut connect(&gateway), &mut connect(&gateway));
+    let node = node(&local()).await;
+    let (by_key, general) = (&mut connect(&node), &mut connect(&node));
     rows(by_key, SETUP).await.expect("the tables");
     rows(general, WITHOUT_KEY_PLANS).await.expect("the search path");
     for seed in SEEDS {

@@ -1,4 +1,4 @@
-//! Differential test of the two execution paths: key plans, whose expressions `session::scalar` compiles, and the
+//! Differential test of the two execution paths: key plans, whose expressions `syntax::scalar` compiles, and the
 //! general executor. An expression over the same row must give the same type, and the same text or SQLSTATE, on both.
 //!
 //! `WHERE k = 1` gets a key plan and `WHERE k + 0 = 1` does not, as EXPLAIN shows. An expression that key plans do not
@@ -6,13 +6,16 @@
 
 use std::sync::Arc;
 
-use super::support::{connect, gateway, local};
 use bytes::{Buf, BytesMut};
+use gateway::Gateway;
 use proptest::{
     prelude::*,
     test_runner::{RngAlgorithm, TestRng, TestRunner},
 };
-use session::{Gateway, LocalSession, Step};
+use session::SqlNode;
+use session::{LocalSession, Step};
+
+use super::support::{connect, local, node};
 
 /// Number of generated expressions that one run compares.
 const GENERATED: u32 = 200;
@@ -166,17 +169,17 @@ async fn difference(session: &mut LocalSession, expr: &str, row: usize) -> Optio
     (by_key != general).then(|| format!("{expr} in row {row}: by key {by_key:?}, by the executor {general:?}"))
 }
 
-async fn start() -> (Arc<Gateway>, LocalSession) {
-    let gateway = gateway(&local()).await;
-    let mut session = connect(&gateway);
+async fn start() -> (Arc<SqlNode>, LocalSession) {
+    let node = node(&local()).await;
+    let mut session = connect(&node);
     ask(&mut session, TABLE).await.expect("the table is made");
     ask(&mut session, &format!("INSERT INTO one VALUES {}", ROWS.join(", "))).await.expect("the rows are written");
-    (gateway, session)
+    (node, session)
 }
 
 /// Runs a statement. Returns its column types and rows as text, or the SQLSTATE of its error.
 async fn ask(session: &mut LocalSession, sql: &str) -> Result<String, String> {
-    let failed = |error: session::SqlError| error.sqlstate.to_string();
+    let failed = |error: catalog::error::SqlError| error.sqlstate.to_string();
     session.simple(sql).await.map_err(failed)?;
     let mut out = String::new();
     while let Some(step) = session.next().await.map_err(failed)? {

@@ -4,9 +4,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use session::{Gateway, LocalSession};
+use gateway::Gateway;
+use session::LocalSession;
+use session::SqlNode;
 
-use super::support::{connect, gateway, local, rows};
+use super::support::{connect, local, node, rows};
 
 const SETUP: &str = "
     CREATE TABLE owner (id int PRIMARY KEY, name text UNIQUE, doc jsonb);
@@ -29,37 +31,37 @@ const STATEMENTS: [&str; 8] = [
     "WITH gone AS (DELETE FROM pet WHERE id = # RETURNING owner) SELECT name FROM gone JOIN owner ON id = gone.owner",
 ];
 
-async fn start() -> (Arc<Gateway>, LocalSession) {
-    let gateway = gateway(&local()).await;
-    let mut session = connect(&gateway);
+async fn start() -> (Arc<SqlNode>, LocalSession) {
+    let node = node(&local()).await;
+    let mut session = connect(&node);
     rows(&mut session, SETUP).await.expect("the schema is made");
-    (gateway, session)
+    (node, session)
 }
 
 /// Runs a statement once for each id, and returns how often the planner ran.
-async fn plans(gateway: &Gateway, session: &mut LocalSession, statement: &str, ids: std::ops::Range<u32>) -> u64 {
-    let before = gateway.planner_runs();
+async fn plans(node: &SqlNode, session: &mut LocalSession, statement: &str, ids: std::ops::Range<u32>) -> u64 {
+    let before = node.planner_runs();
     for id in ids {
         assert_eq!(
             rows(session, &statement.replace('#', &id.to_string())).await.expect(statement),
             [[format!("n{id}")]]
         );
     }
-    gateway.planner_runs() - before
+    node.planner_runs() - before
 }
 
 #[tokio::test]
 async fn statements_that_differ_in_their_literals_share_a_plan() {
-    let (gateway, mut session) = start().await;
+    let (node, mut session) = start().await;
     for statement in STATEMENTS {
-        plans(&gateway, &mut session, statement, 1..10).await;
-        assert_eq!(plans(&gateway, &mut session, statement, 10..15).await, 0, "{statement}");
+        plans(&node, &mut session, statement, 1..10).await;
+        assert_eq!(plans(&node, &mut session, statement, 10..15).await, 0, "{statement}");
     }
 }
 
 #[tokio::test]
 async fn a_function_of_a_parameter_is_planned_again_only_where_it_would_run_for_each_row() {
-    let (gateway, mut session) = start().await;
+    let (node, mut session) = start().await;
     let join = "PREPARE q(int) AS SELECT name FROM pet JOIN owner ON owner.id = pet.owner WHERE";
     let conditions = [
         ("pet.owner = decoded($1)", 0),
@@ -68,28 +70,28 @@ async fn a_function_of_a_parameter_is_planned_again_only_where_it_would_run_for_
     ];
     for (condition, expected) in conditions {
         rows(&mut session, &format!("DEALLOCATE ALL; {join} {condition}")).await.unwrap();
-        plans(&gateway, &mut session, "EXECUTE q(#)", 1..10).await;
-        assert_eq!(plans(&gateway, &mut session, "EXECUTE q(#)", 10..15).await, expected, "{condition}");
+        plans(&node, &mut session, "EXECUTE q(#)", 1..10).await;
+        assert_eq!(plans(&node, &mut session, "EXECUTE q(#)", 10..15).await, expected, "{condition}");
     }
 }
 
 #[tokio::test]
 async fn only_a_change_of_what_a_plan_uses_invalidates_it() {
-    let (gateway, mut session) = start().await;
-    plans(&gateway, &mut session, STATEMENTS[0], 1..10).await;
-    let mut other = connect(&gateway);
-    assert_eq!(plans(&gateway, &mut other, STATEMENTS[0], 10..12).await, 0, "sessions share plans");
+    let (node, mut session) = start().await;
+    plans(&node, &mut session, STATEMENTS[0], 1..10).await;
+    let mut other = connect(&node);
+    assert_eq!(plans(&node, &mut other, STATEMENTS[0], 10..12).await, 0, "sessions share plans");
     rows(&mut other, "CREATE TEMP TABLE scratch (a int); CREATE TABLE t (a int); CREATE VIEW v AS TABLE t")
         .await
         .unwrap();
-    assert_eq!(plans(&gateway, &mut session, STATEMENTS[0], 12..14).await, 0);
+    assert_eq!(plans(&node, &mut session, STATEMENTS[0], 12..14).await, 0);
     rows(&mut other, "ALTER TABLE pet ADD age int").await.unwrap();
-    assert_ne!(plans(&gateway, &mut session, STATEMENTS[0], 14..16).await, 0);
+    assert_ne!(plans(&node, &mut session, STATEMENTS[0], 14..16).await, 0);
 }
 
 #[tokio::test]
 async fn an_unnamed_statement_is_not_planned_at_each_parse() {
-    let (gateway, mut session) = start().await;
+    let (node, mut session) = start().await;
     let mut runs = Vec::new();
     for id in 1..15 {
         session.parse("", &STATEMENTS[0].replace('#', "$1"), &[]).await.unwrap();
@@ -97,7 +99,7 @@ async fn an_unnamed_statement_is_not_planned_at_each_parse() {
         session.execute("", 0, true).await.unwrap();
         while session.next().await.unwrap().is_some() {}
         session.sync().await.unwrap();
-        runs.push(gateway.planner_runs());
+        runs.push(node.planner_runs());
     }
     assert_eq!(runs.last(), runs.get(8));
 }

@@ -7,7 +7,7 @@ use session::LocalSession;
 use test_each_file::test_each_path;
 use tokio::runtime::{Builder, Runtime};
 
-use super::support::{connect, gateway, local, rows};
+use super::support::{connect, local, node, rows};
 
 /// The schema of the golden plans. ANALYZE is never run, so the plans do not depend on sampled statistics.
 const SCHEMA: &str = "
@@ -38,7 +38,7 @@ fn run_script(path: &Path) {
     let runtime = Builder::new_multi_thread().enable_all().build().expect("a runtime");
     let _entered = runtime.enter();
     let local = local();
-    let mut session = connect(&runtime.block_on(gateway(&local)));
+    let mut session = connect(&runtime.block_on(node(&local)));
     runtime.block_on(rows(&mut session, SCHEMA)).expect("the schema is made");
     goldenscript::run(&mut PlanScript { session, runtime: &runtime }, path).expect("the script runs");
 }

@@ -6,12 +6,14 @@ use catalog::{
     store::decoding_notes,
     types::{FormatSettings, text},
 };
+use gateway::Gateway;
 use proto::{Timestamp, keyspace::split_prefix};
 use replication::changes::{self, Assembler, Event};
-use session::{Gateway, LocalSession};
+use session::LocalSession;
+use session::SqlNode;
 use table::codec::TableCodec;
 
-use super::support::{connect, flushing, gateway, local, rows, spilling};
+use super::support::{connect, flushing, local, node, rows, spilling};
 
 /// The start of an interval with at most one transaction that changes the schema, which must be the last.
 pub struct Observation {
@@ -22,8 +24,8 @@ pub struct Observation {
 
 impl Observation {
     /// Starts the interval now.
-    pub async fn begin(local: &kv::local::LocalKv, gateway: &Gateway) -> Self {
-        let (client, catalog) = (local.client.clone(), gateway.known_catalog().of_database(0));
+    pub async fn begin(local: &kv::local::LocalKv, node: &SqlNode) -> Self {
+        let (client, catalog) = (local.client.clone(), node.gateway().known_catalog().of_database(0));
         let since = client.timestamp().await.expect("a timestamp");
         Observation { client, catalog, since }
     }
@@ -120,13 +122,13 @@ async fn run(session: &mut LocalSession, statements: &str) {
 }
 
 async fn check_transactions(local: kv::local::LocalKv) {
-    let gateway = gateway(&local).await;
-    let mut session = connect(&gateway);
+    let node = node(&local).await;
+    let mut session = connect(&node);
     run(&mut session, "CREATE PUBLICATION everything FOR ALL TABLES").await;
     for (statements, expected) in TRANSACTIONS {
         run(&mut session, &format!("{SETUP} / INSERT INTO t VALUES (1, 1), (2, 2); INSERT INTO child VALUES (7, 2)"))
             .await;
-        let observation = Observation::begin(&local, &gateway).await;
+        let observation = Observation::begin(&local, &node).await;
         run(&mut session, &format!("BEGIN / {statements} / COMMIT")).await;
         assert_eq!(observation.changes().await.join("; "), expected, "{statements}");
     }
@@ -150,11 +152,11 @@ async fn changes_survive_background_flushes() {
 #[tokio::test]
 async fn a_row_with_a_full_history_keeps_every_change() {
     for local in [local(), spilling()] {
-        let gateway = gateway(&local).await;
-        let mut session = connect(&gateway);
+        let node = node(&local).await;
+        let mut session = connect(&node);
         run(&mut session, "CREATE TABLE t (id int PRIMARY KEY, n int, v text) / CREATE PUBLICATION p FOR TABLE t")
             .await;
-        let observation = Observation::begin(&local, &gateway).await;
+        let observation = Observation::begin(&local, &node).await;
         run(&mut session, "BEGIN / INSERT INTO t VALUES (1, 0, repeat('x', 100000))").await;
         run(&mut session, "DO $$ BEGIN FOR i IN 1..20 LOOP UPDATE t SET n = i WHERE id = 1; END LOOP; END $$").await;
         run(&mut session, "SAVEPOINT s / DELETE FROM t / ROLLBACK TO s / UPDATE t SET n = 21 WHERE id = 1").await;
@@ -168,8 +170,8 @@ async fn a_row_with_a_full_history_keeps_every_change() {
 #[tokio::test]
 async fn no_change_violates_an_exclusion_constraint() {
     let local = local();
-    let gateway = gateway(&local).await;
-    let mut session = connect(&gateway);
+    let node = node(&local).await;
+    let mut session = connect(&node);
     run(&mut session, "CREATE TABLE t (id int PRIMARY KEY, n int, EXCLUDE USING gist (int4range(n, n + 2) WITH &&))")
         .await;
     run(&mut session, "INSERT INTO t VALUES (1, 0), (2, 2) / CREATE PUBLICATION p FOR TABLE t").await;
@@ -179,7 +181,7 @@ async fn no_change_violates_an_exclusion_constraint() {
         ("UPDATE t SET n = n - 1", "t -1,2 +1,1; t -2,4 +2,3"),
         ("UPDATE t SET n = 4 - n", "t -1,1; t -2,3 +2,1; t +1,3"),
     ] {
-        let observation = Observation::begin(&local, &gateway).await;
+        let observation = Observation::begin(&local, &node).await;
         run(&mut session, statement).await;
         assert_eq!(observation.changes().await.join("; "), expected, "{statement}");
     }

@@ -2,7 +2,7 @@
 
 use session::LocalSession;
 
-use super::support::{connect, gateway, local, rows};
+use super::support::{connect, local, node, rows};
 
 /// `attempt` runs its argument, and fails with 40001 the first time after the sequence `attempts` was reset.
 const SETUP: &str = "CREATE SEQUENCE attempts; CREATE SEQUENCE s; CREATE TABLE t (n int);
@@ -57,10 +57,10 @@ async fn attempt(session: &mut LocalSession, before: &str, form: &str, code: &st
 
 #[tokio::test]
 async fn a_repeated_attempt_leaves_nothing() {
-    let gateway = gateway(&local()).await;
-    rows(&mut connect(&gateway), SETUP).await.expect("the setup");
+    let node = node(&local()).await;
+    rows(&mut connect(&node), SETUP).await.expect("the setup");
     for (form, (code, is_clean)) in FORMS.into_iter().flat_map(|form| UNDONE.map(|case| (form, case))) {
-        let session = &mut connect(&gateway);
+        let session = &mut connect(&node);
         assert_eq!(attempt(session, "", form, code).await, None, "{form}: {code}");
         assert!(session.take_notices().is_empty() && session.take_parameter_changes().is_empty(), "{form}: {code}");
         let found = rows(session, &format!("SELECT ({is_clean})::text")).await.expect(is_clean);
@@ -70,10 +70,10 @@ async fn a_repeated_attempt_leaves_nothing() {
 
 #[tokio::test]
 async fn an_attempt_with_a_lasting_effect_is_not_repeated() {
-    let gateway = gateway(&local()).await;
-    rows(&mut connect(&gateway), SETUP).await.expect("the setup");
+    let node = node(&local()).await;
+    rows(&mut connect(&node), SETUP).await.expect("the setup");
     for (form, (before, code)) in FORMS.into_iter().flat_map(|form| LASTING.map(|case| (form, case))) {
-        let session = &mut connect(&gateway);
+        let session = &mut connect(&node);
         assert_eq!(attempt(session, before, form, code).await.as_deref(), Some("40001"), "{form}: {code}");
         rows(session, "DISCARD ALL").await.expect("the session is reset");
     }

@@ -3,7 +3,7 @@
 
 use session::LocalSession;
 
-use super::support::{connect, gateway, local, rows};
+use super::support::{connect, local, node, rows};
 
 const SETUP: &str = "
     CREATE TABLE job (id int PRIMARY KEY, owner int, parent int, ready bool, at date, name text, cost numeric);
@@ -66,7 +66,7 @@ async fn check_statements(session: &mut LocalSession) {
 #[tokio::test(flavor = "multi_thread")]
 async fn statements_read_few_rows() {
     let local = local();
-    let mut session = connect(&gateway(&local).await);
+    let mut session = connect(&node(&local).await);
     for step in [SETUP, "ANALYZE job"] {
         rows(&mut session, step).await.expect(step);
         check_statements(&mut session).await;
@@ -76,7 +76,7 @@ async fn statements_read_few_rows() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_generic_plan_is_adopted_where_no_value_needs_another() {
     let local = local();
-    let mut session = connect(&gateway(&local).await);
+    let mut session = connect(&node(&local).await);
     for step in [SETUP, "ANALYZE job"] {
         rows(&mut session, step).await.expect(step);
     }

@@ -13,8 +13,11 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
+use catalog::error::SqlError;
+use gateway::Gateway;
 use goldenscript::{Command, Runner};
-use session::{Gateway, LocalSession, SqlError, Step};
+use session::SqlNode;
+use session::{LocalSession, Step};
 use test_each_file::test_each_path;
 use tokio::task::JoinHandle;
 
@@ -50,7 +53,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 struct Sessions<'a> {
     runtime: &'a tokio::runtime::Runtime,
     local: kv::local::LocalKv,
-    gateway: Arc<Gateway>,
+    node: Arc<SqlNode>,
     sessions: BTreeMap<u32, Slot>,
 }
 
@@ -63,8 +66,8 @@ enum Slot {
 impl<'a> Sessions<'a> {
     fn start(runtime: &'a tokio::runtime::Runtime, local: fn() -> kv::local::LocalKv) -> Self {
         let local = runtime.block_on(async { local() });
-        let gateway = runtime.block_on(support::gateway(&local));
-        Sessions { runtime, local, gateway, sessions: BTreeMap::new() }
+        let node = runtime.block_on(support::node(&local));
+        Sessions { runtime, local, node, sessions: BTreeMap::new() }
     }
 
     /// Runs a statement until it ends or waits for another session. The output includes the results of waiting
@@ -82,7 +85,7 @@ impl<'a> Sessions<'a> {
             slot => {
                 let mut session = match slot {
                     Some(Slot::Idle(session)) => session,
-                    _ => Box::new(support::connect(&self.gateway).in_lockstep()),
+                    _ => Box::new(support::connect(&self.node).in_lockstep()),
                 };
                 let (sql, data) = (sql.to_owned(), data.map(str::to_owned));
                 let task = self.runtime.spawn(async move {

@@ -1,7 +1,8 @@
 //! Checks that statements which exceed the query memory limit spill to files, up to the disk quota, and that they
 //! notice damage to those files.
 
-use session::{Gateway, GatewayConfig, SqlState};
+use catalog::error::SqlState;
+use gateway::{Gateway, config::GatewayConfig};
 use table::spill::SpillSpace;
 
 use super::support::{config, connect, local, rows, start};

@@ -3,13 +3,12 @@
 
 use std::sync::Arc;
 
+use catalog::{CatalogSnapshot, ObjectDescriptor, TableDescriptor, changes::CatalogChanges, error::SqlState, store};
+use gateway::Gateway;
 use kv::{Pd, local::LocalKv};
-use session::{
-    Gateway, SqlState,
-    catalog::{CatalogSnapshot, ObjectDescriptor, TableDescriptor, changes::CatalogChanges, store},
-};
+use session::SqlNode;
 
-use super::support::{connect, gateway, local, rows};
+use super::support::{connect, local, node, rows};
 
 /// Names and definitions of the objects, in the form in which older builds stored them.
 const OBJECTS: [(&str, &str); 4] = [
@@ -25,8 +24,8 @@ async fn load(local: &LocalKv) -> CatalogSnapshot {
 
 /// Creates the test schema, and rewrites its definitions in the old format, with unresolved names. The view `broken` is
 /// made to name a missing table.
-async fn write_old_catalog(local: &LocalKv, gateway: &Arc<Gateway>) {
-    let mut session = connect(gateway);
+async fn write_old_catalog(local: &LocalKv, node: &Arc<SqlNode>) {
+    let mut session = connect(node);
     let table = ["CREATE SCHEMA app", "SET search_path = app", "CREATE TABLE t (n int, s text CHECK (true))"];
     for statement in table.into_iter().chain(OBJECTS.map(|(_, text)| text)) {
         rows(&mut session, statement).await.expect(statement);
@@ -50,22 +49,22 @@ async fn write_old_catalog(local: &LocalKv, gateway: &Arc<Gateway>) {
     let txn = local.client.begin().await.expect("a transaction");
     let version = store::write((&local.client, &txn), 0, &catalog, &changes, None).await.expect("the change fits");
     store::commit(&txn).await.expect("the change is committed");
-    local.pd.publish_catalog(version.number, version.entry).await.expect("the gateway has the change");
+    local.pd.publish_catalog(version.number, version.entry).await.expect("the node has the change");
 }
 
 #[tokio::test]
 async fn old_definitions_are_bound_beside_one_that_cannot_be() {
     let local = local();
-    let gateway = gateway(&local).await;
-    write_old_catalog(&local, &gateway).await;
-    gateway.upgrade_definitions().await.expect("the upgrade ends");
+    let node = node(&local).await;
+    write_old_catalog(&local, &node).await;
+    ddl::upgrade::upgrade_definitions(node.gateway()).await.expect("the upgrade ends");
     let upgraded = load(&local).await;
     let unbound = upgraded.objects().filter(|object| object.is_bindable() && !object.is_bound);
     assert_eq!(Vec::from_iter(unbound.map(|object| object.name.as_str())), ["broken"]);
-    gateway.upgrade_definitions().await.expect("a second upgrade ends");
+    ddl::upgrade::upgrade_definitions(node.gateway()).await.expect("a second upgrade ends");
     assert_eq!(load(&local).await.version, upgraded.version);
 
-    let mut session = connect(&gateway);
+    let mut session = connect(&node);
     for (statement, expected) in [
         ("CREATE FUNCTION app.label(int) RETURNS text RETURN 'new'", ""),
         ("ALTER TABLE app.t RENAME n TO m", ""),

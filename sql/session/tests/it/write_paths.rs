@@ -6,13 +6,15 @@
 
 use std::{collections::BTreeSet, fmt::Debug, sync::Arc};
 
+use catalog::error::SqlResult;
 use parking_lot::Mutex;
-use session::{LocalSession, SqlResult, Step};
+use session::SqlNode;
+use session::{LocalSession, Step};
 use tracing::{Event, Metadata, Subscriber, field::Field, span};
 
 use super::{
     recording::Observation,
-    support::{connect, gateway, local, rows},
+    support::{connect, local, node, rows},
 };
 
 /// An insert of this many rows into a table that never had a row becomes a bulk load.
@@ -175,13 +177,13 @@ impl WritePath {
     }
 
     /// Returns a fault unless the recorded changes of a published table lead from its old rows to its new ones.
-    async fn recording_fault(self, local: &kv::local::LocalKv, gateway: &Arc<session::Gateway>) -> Option<String> {
-        let session = &mut connect(gateway);
+    async fn recording_fault(self, local: &kv::local::LocalKv, node: &Arc<SqlNode>) -> Option<String> {
+        let session = &mut connect(node);
         self.prepare(session, CONSTRAINTS[0]).await;
         rows(session, "CREATE PUBLICATION of_t FOR TABLE t").await.expect("the publication");
         let all = "SELECT id || ',' || v FROM t";
         let mut replica = BTreeSet::from_iter(rows(session, all).await.expect(all).concat());
-        let observation = Observation::begin(local, gateway).await;
+        let observation = Observation::begin(local, node).await;
         self.write(session, "int", Some(if self.path == "rewrite" { "2" } else { "-1" })).await.expect("a good value");
         let (changes, mut is_applicable) = (observation.changes().await, true);
         for word in changes.iter().flat_map(|change| change.split(' ')) {
@@ -199,8 +201,8 @@ impl WritePath {
     async fn test(self) {
         let (paths, local) = (PathLog::default(), local());
         let _subscribed = tracing::subscriber::set_default(paths.clone());
-        let gateway = gateway(&local).await;
-        let mut session = connect(&gateway);
+        let node = node(&local).await;
+        let mut session = connect(&node);
         create_types(&mut session).await;
         rows(&mut session, SETUP).await.expect("the parent");
         let mut faults = Vec::new();
@@ -208,7 +210,7 @@ impl WritePath {
             let _types = if constraint.1 == "int" { None } else { Some(TYPES.read().await) };
             faults.extend(self.faults(&mut session, constraint, &paths).await);
         }
-        faults.extend(Box::pin(self.recording_fault(&local, &gateway)).await);
+        faults.extend(Box::pin(self.recording_fault(&local, &node)).await);
         self.prepare(&mut session, CONSTRAINTS[0]).await;
         let policy = "GRANT ALL ON t, through, parent TO guest; ALTER VIEW through SET (security_invoker = on);
             ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY small ON t USING (true) WITH CHECK (v < 2); SET ROLE guest";

@@ -17,8 +17,8 @@ use bytes::Bytes;
 use catalog::{
     CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
+    indexes::exclusions::key_list,
     planted::Planted,
-    system::exclusions::key_list,
     types::{Datum, FormatSettings, text},
 };
 use kv::{LockedRow, OnLocked, RowLock, RowLockMode, ScanOptions, SpanOptions, Txn};

@@ -14,7 +14,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
-use catalog::{CatalogSnapshot, error::SqlResult, system::oids};
+use catalog::{CatalogSnapshot, error::SqlResult, oids};
 use dashmap::DashMap;
 use proto::wire::{CounterStatus, CountersRequest, gateway_request::Body};
 

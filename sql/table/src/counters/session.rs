@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use catalog::{TableDescriptor, system::oids};
+use catalog::{TableDescriptor, oids};
 use parking_lot::Mutex;
 
 use super::{Counter, Counters};

@@ -11,9 +11,9 @@ use catalog::{
     annotation::AnnotationKind,
     descriptor::record,
     error::{SqlError, SqlResult},
+    indexes::{self, Index},
     name::quoted,
     store::{self, COLUMN_STATISTICS, SAMPLES, SUMMARIES, statistics_key},
-    system::indexes::{self, Index},
     types::{Datum, values},
 };
 use kv::{Client, SortedRun, Txn};

@@ -17,7 +17,7 @@ pub enum Bug {
     Pd(pd::Planted),
     /// A bug injected into the SQL layer.
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Sql(session::planted::Planted),
+    Sql(catalog::planted::Planted),
 }
 
 impl Bug {
@@ -55,11 +55,11 @@ impl Bug {
         }
     }
     #[cfg(feature = "sql")]
-    pub(crate) fn of_sql(self) -> session::planted::PlantedSlot {
+    pub(crate) fn of_sql(self) -> catalog::planted::PlantedSlot {
         match self {
             #[cfg(feature = "planted-bugs")]
-            Bug::Sql(bug) => session::planted::PlantedSlot::of(bug),
-            _ => session::planted::PlantedSlot::default(),
+            Bug::Sql(bug) => catalog::planted::PlantedSlot::of(bug),
+            _ => catalog::planted::PlantedSlot::default(),
         }
     }
 }
@@ -185,41 +185,41 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Pd(pd::Planted::RemovalBelowQuorum),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::CommitPastLease),
+    Bug::Sql(catalog::planted::Planted::CommitPastLease),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::SkipCatalogAbort),
+    Bug::Sql(catalog::planted::Planted::SkipCatalogAbort),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::AcknowledgeInUse),
+    Bug::Sql(catalog::planted::Planted::AcknowledgeInUse),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::IgnoreWriters),
+    Bug::Sql(catalog::planted::Planted::IgnoreWriters),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::RetryUnknownCommit),
+    Bug::Sql(catalog::planted::Planted::RetryUnknownCommit),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::ForgetEntry),
+    Bug::Sql(catalog::planted::Planted::ForgetEntry),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::KeepOldEntry),
+    Bug::Sql(catalog::planted::Planted::KeepOldEntry),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::SkipParentLock),
+    Bug::Sql(catalog::planted::Planted::SkipParentLock),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::UniqueCheckWithoutLock),
+    Bug::Sql(catalog::planted::Planted::UniqueCheckWithoutLock),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::ExclusionCheckWithoutLock),
+    Bug::Sql(catalog::planted::Planted::ExclusionCheckWithoutLock),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::UnguardedParent),
+    Bug::Sql(catalog::planted::Planted::UnguardedParent),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::TrustQueue),
+    Bug::Sql(catalog::planted::Planted::TrustQueue),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::KeepLostLocks),
+    Bug::Sql(catalog::planted::Planted::KeepLostLocks),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::TriggerWithoutLock),
+    Bug::Sql(catalog::planted::Planted::TriggerWithoutLock),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::SkipLastCatchUp),
+    Bug::Sql(catalog::planted::Planted::SkipLastCatchUp),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::SkipRecheck),
+    Bug::Sql(catalog::planted::Planted::SkipRecheck),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::LoseMovedRow),
+    Bug::Sql(catalog::planted::Planted::LoseMovedRow),
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
-    Bug::Sql(session::planted::Planted::UpdateTwice),
+    Bug::Sql(catalog::planted::Planted::UpdateTwice),
 ];
 
 /// The settings of a simulated cluster.

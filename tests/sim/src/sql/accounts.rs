@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
-use session::{SqlError, SqlState};
+use catalog::error::{SqlError, SqlState};
 
 use super::{Connection, SqlClient, connection::is_unknown};
 use crate::{

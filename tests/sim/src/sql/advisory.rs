@@ -9,14 +9,12 @@ use std::{
 };
 
 use bytes::Bytes;
+use catalog::error::{SqlError, SqlState};
+use gateway::advisory::{AdvisoryRequest, Name, Scope, SessionAdvisoryLocks};
 use parking_lot::Mutex;
 use proto::keyspace;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
-use session::{
-    SqlError, SqlState,
-    advisory::{AdvisoryRequest, Name, Scope, SessionAdvisoryLocks},
-};
 
 use super::{Connection, SessionActions, SqlClient};
 use crate::{
@@ -154,7 +152,7 @@ impl SessionActions for AdvisoryLocks {
             locks.take(AdvisoryRequest { name, shared: false, scope, wait: true, label: Bytes::new() }).await?;
         }
         locks.unlock_all().await;
-        let records = keyspace::index_range(keyspace::SQL_KEYSPACE, session::advisory::name::TABLE, 0);
+        let records = keyspace::index_range(keyspace::SQL_KEYSPACE, gateway::advisory::name::TABLE, 0);
         let left = connection.left_in(records).await?;
         Ok(if left == 0 { Ok(()) } else { Err(format!("{left} records of advisory locks are left")) })
     }

@@ -3,8 +3,14 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlState},
+    types::Format,
+};
+use gateway::{Gateway, config::Startup};
 use proto::KeyRange;
-use session::{Gateway, LocalSession, Session, SqlError, SqlState, Startup, Step, types::Format};
+use session::SqlNode;
+use session::{LocalSession, Session, Step};
 
 use crate::runtime::World;
 
@@ -26,7 +32,7 @@ impl Answer {
 
 /// A workload's SQL client for one node (gateway), with at most one connection. A clone gets its own connection.
 pub struct SqlClient {
-    gateway: Arc<Gateway>,
+    sql_node: Arc<SqlNode>,
     client: kv::Client,
     world: World,
     connection: Option<Box<Connection>>,
@@ -34,14 +40,14 @@ pub struct SqlClient {
 
 impl Clone for SqlClient {
     fn clone(&self) -> Self {
-        SqlClient::new(self.gateway.clone(), self.client.clone(), self.world.clone())
+        SqlClient::new(self.sql_node.clone(), self.client.clone(), self.world.clone())
     }
 }
 
 impl SqlClient {
     /// A client that has not connected yet.
-    pub fn new(gateway: Arc<Gateway>, client: kv::Client, world: World) -> Self {
-        SqlClient { gateway, client, world, connection: None }
+    pub fn new(sql_node: Arc<SqlNode>, client: kv::Client, world: World) -> Self {
+        SqlClient { sql_node, client, world, connection: None }
     }
 
     /// Returns the simulation that the client runs in.
@@ -51,7 +57,12 @@ impl SqlClient {
 
     /// Returns the SQL layer (`Gateway`) of the node that this client connects to.
     pub fn gateway(&self) -> &Arc<Gateway> {
-        &self.gateway
+        self.sql_node.gateway()
+    }
+
+    /// Returns the SQL service that the client connects to.
+    pub fn sql_node(&self) -> &Arc<SqlNode> {
+        &self.sql_node
     }
 
     /// Returns the kv client of the node that this SQL client connects to.
@@ -68,7 +79,7 @@ impl SqlClient {
     pub fn connection(&mut self) -> Result<&mut Connection, SqlError> {
         if self.connection.is_none() {
             let startup = Startup { user: "postgres".into(), database: "postgres".into(), ..Startup::default() };
-            let session = self.gateway.connect_local(startup)?;
+            let session = self.sql_node.connect_local(startup)?;
             let (client, world) = (self.client.clone(), self.world.clone());
             let prepared = BTreeMap::new();
             self.connection = Some(Box::new(Connection { session, client, world, prepared, warned: false }));

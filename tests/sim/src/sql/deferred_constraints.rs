@@ -8,8 +8,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use catalog::error::SqlError;
 use rand::Rng;
-use session::SqlError;
 
 use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
 use crate::{runtime::World, workload::SessionEnvironment};
@@ -146,8 +146,8 @@ impl SessionActions for DeferredConstraintWorkload {
     fn refusal(error: &SqlError) -> &'static str {
         let shared = error.object.constraint.as_deref().is_some_and(|name| name != "seat_pkey");
         match error.sqlstate {
-            session::SqlState::UNIQUE_VIOLATION if shared => "shared values refused",
-            session::SqlState::DEADLOCK_DETECTED => "deadlocks",
+            catalog::error::SqlState::UNIQUE_VIOLATION if shared => "shared values refused",
+            catalog::error::SqlState::DEADLOCK_DETECTED => "deadlocks",
             _ if is_unknown(error) => "commits of unknown outcome",
             _ if error.is_retryable() => "seats in conflict",
             _ => "seats refused",

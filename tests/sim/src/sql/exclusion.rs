@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use catalog::error::SqlError;
 use rand::Rng;
-use session::SqlError;
 
 use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
 use crate::{runtime::World, workload::SessionEnvironment};
@@ -83,8 +83,8 @@ impl SessionActions for ExclusionWorkload {
 
     fn refusal(error: &SqlError) -> &'static str {
         match error.sqlstate {
-            session::SqlState::EXCLUSION_VIOLATION => "overlaps refused",
-            session::SqlState::DEADLOCK_DETECTED => "deadlocks",
+            catalog::error::SqlState::EXCLUSION_VIOLATION => "overlaps refused",
+            catalog::error::SqlState::DEADLOCK_DETECTED => "deadlocks",
             _ if is_unknown(error) => "commits of unknown outcome",
             _ if error.is_retryable() => "bookings in conflict",
             _ => "bookings refused",

@@ -9,8 +9,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use catalog::error::{SqlError, SqlState};
 use rand::Rng;
-use session::{SqlError, SqlState};
 
 use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
 use crate::{runtime::World, workload::SessionEnvironment};

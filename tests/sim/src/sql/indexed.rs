@@ -18,10 +18,10 @@ use std::{
     time::Duration,
 };
 
+use catalog::error::{SqlError, SqlState};
 use parking_lot::Mutex;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
-use session::{SqlError, SqlState};
 
 use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
 use crate::{

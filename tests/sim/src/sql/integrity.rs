@@ -44,12 +44,12 @@ impl<W: Workload<SqlClient>> Workload<SqlClient> for CheckedWorkload<W> {
         world: World,
     ) -> BoxFuture<'static, Result<Result<(), String>, String>> {
         Box::pin(async move {
-            let gateway = Arc::clone(client.gateway());
+            let sql_node = Arc::clone(client.sql_node());
             if let Err(reason) = Arc::clone(&self.0).judge(client, world.clone()).await? {
                 return Ok(Err(reason));
             }
             let found =
-                gateway.check_tables(&CheckTablesRequest::default()).await.map_err(|error| error.to_string())?;
+                sql_node.check_tables(&CheckTablesRequest::default()).await.map_err(|error| error.to_string())?;
             world.count("tables checked", found.tables);
             Ok(found.faults.first().map_or(Ok(()), |fault| Err(format!("check_table found {fault:?}"))))
         })

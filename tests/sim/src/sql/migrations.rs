@@ -14,9 +14,9 @@ use std::{
     time::Duration,
 };
 
+use catalog::error::{SqlError, SqlState};
 use parking_lot::Mutex;
 use rand::{Rng, seq::IteratorRandom};
-use session::{SqlError, SqlState};
 
 use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
 use crate::{runtime::World, workload::SessionEnvironment};

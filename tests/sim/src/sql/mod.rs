@@ -3,7 +3,7 @@
 //! ```text
 //!   workloads ── SQL text, prepared statements ──► Connection ──► session::Session ──► kv::Client of the node
 //!                                                                    │
-//!                               Gateways: one session::Gateway per boot, on the node's clock and tasks
+//!                               Gateways: one gateway::Gateway per boot, on the node's clock and tasks
 //! ```
 //!
 //! The simulation covers the fast path for access by key, the planner and executor, transactions, the catalog with its
@@ -30,13 +30,16 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::future::BoxFuture;
-use proto::keyspace::{
-    FIRST_USER_TABLE, SQL_KEYSPACE, {self},
-};
+use gateway::{Gateway, config::GatewayConfig};
+use proto::keyspace::{self, FIRST_USER_TABLE, SQL_KEYSPACE};
 use rand::{Rng, RngCore};
 use rand_chacha::ChaCha8Rng;
-use session::{Gateway, GatewayConfig};
 use table::spill::SpillSpace;
+
+use crate::{
+    cluster::nodes::{Application, StartedNode},
+    runtime::{NodeIndex, NodeSpawn},
+};
 
 pub use advisory::AdvisoryLocks;
 pub use connection::{Answer, Connection, SqlClient};
@@ -50,11 +53,6 @@ pub use placement::{Placement, ZONES};
 pub use schema::Schema;
 pub use sessions::{SessionActions, Sessions};
 pub use warehouse::Warehouse;
-
-use crate::{
-    cluster::nodes::{Application, StartedNode},
-    runtime::{NodeIndex, NodeSpawn},
-};
 
 /// The pause before retrying to start a node's SQL layer.
 const START_AGAIN: Duration = Duration::from_millis(200);
@@ -110,7 +108,6 @@ impl Application for Gateways {
             let StartedNode { node, world, owner, clock, bug } = floor;
             let config = GatewayConfig {
                 background: None,
-                publishers: None,
                 client: node.client(),
                 pd: Arc::new(node.pd_client()),
                 clock: Arc::new(clock),
@@ -119,13 +116,14 @@ impl Application for Gateways {
                 spawn: Arc::new(NodeSpawn { world: world.clone(), owner }),
             };
             let gateway = Gateway::with_plant(config, bug.of_sql());
-            while let Err(error) = gateway.start().await {
+            let sql_node = session::SqlNode::new(gateway.clone(), None);
+            while let Err(error) = sql_node.start().await {
                 tracing::debug!(%error, "a gateway waits for the catalog");
                 world.sleep(owner, START_AGAIN).await;
             }
-            node.serve_gateway(gateway.clone());
+            node.serve_gateway(gateway);
             world.count("gateways started", 1);
-            Ok(SqlClient::new(gateway, node.client(), world))
+            Ok(SqlClient::new(sql_node, node.client(), world))
         })
     }
 }

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use catalog::{changes::CatalogChanges, store};
+use catalog::{changes::CatalogChanges, error::SqlError, store};
 use parking_lot::Mutex;
 use proto::{
     KeyRange,
@@ -20,7 +20,6 @@ use proto::{
     wire::{PeerRole, RegionStatus},
 };
 use rand::Rng;
-use session::SqlError;
 
 use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
 use crate::{

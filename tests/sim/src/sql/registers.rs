@@ -3,8 +3,8 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use catalog::error::SqlError;
 use rand_chacha::ChaCha8Rng;
-use session::SqlError;
 
 use super::{Connection, SqlClient, connection::is_unknown};
 use crate::workload::register::{KEYS, ReadMethod, Registers, WriteOutcome};

@@ -11,17 +11,18 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlState},
+    garbage,
+};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
-use session::{SqlError, SqlState, catalog::garbage};
 
 use super::{Connection, SqlClient, connection::is_unknown};
 use crate::{
-    check::cleared::{
-        History, Observation, Span, {self},
-    },
+    check::cleared::{self, History, Observation, Span},
     runtime::{Owner, World},
     workload::{SessionEnvironment, Workload},
 };

@@ -10,10 +10,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use catalog::error::SqlError;
 use futures::future::BoxFuture;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
-use session::SqlError;
 
 use super::SqlClient;
 use crate::{

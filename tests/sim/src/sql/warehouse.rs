@@ -10,8 +10,8 @@
 
 use std::time::Duration;
 
+use catalog::error::{SqlError, SqlState};
 use rand::Rng;
-use session::{SqlError, SqlState};
 
 use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
 use crate::{runtime::World, workload::SessionEnvironment};

@@ -290,8 +290,8 @@ fn pd_planning_a_removal_below_quorum_is_found() {
 /// Tests for the injected bugs that only SQL workloads can expose.
 #[cfg(feature = "sql")]
 mod gateways {
+    use catalog::planted::Planted as Sql;
     use kv::planted::Planted as Kv;
-    use session::planted::Planted as Sql;
 
     use super::{Bug, Kind, must_be_found};
 

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use catalog::{
     error::{SqlError, SqlResult},
-    system::oids,
+    oids,
 };
 use planner::plan::{Access, IndexScan, Scan, Spans};
 use smallvec::SmallVec;

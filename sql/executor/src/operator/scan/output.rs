@@ -1,7 +1,7 @@
 //! Decodes stored rows or index entries into the scan's registers (value slots), and applies the scan's filter.
 
 use bytes::BytesMut;
-use catalog::{error::SqlResult, system::oids};
+use catalog::{error::SqlResult, oids};
 use pg::{Value, eval::as_column, tree::ExprKind};
 use planner::plan::{Access, ColumnId, Scan, ScanColumn};
 use table::codec::{

@@ -8,12 +8,10 @@ use catalog::{
     types::{Decimal, PgType},
 };
 use proptest::prelude::*;
+use syntax::{Command, parse_one};
 
 use super::*;
-use crate::{
-    copy::RowWriter,
-    statement::{Command, parse_one},
-};
+use crate::copy::RowWriter;
 
 fn column(id: u32, name: &str, column_type: ColumnType, nullable: bool, default: Option<&str>) -> ColumnDescriptor {
     let default = default.map(str::to_owned);

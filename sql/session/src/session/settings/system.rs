@@ -8,12 +8,12 @@ use catalog::{
     snapshot::placement,
 };
 use proto::version::Feature;
+use replication::slots::KEEP_TIME;
 
-use super::{IGNORED, Kind, ROWS, Row, SettingSlot, Settings, StoredValues, place};
-use crate::{
-    replication_slots::KEEP_TIME,
-    session::{log_settings, session_functions::is_transaction_mode, setting_values::duration_or_off},
+use super::{
+    IGNORED, Kind, ROWS, Row, SettingSlot, Settings, StoredValues, log_settings, place, values::duration_or_off,
 };
+use crate::session::functions::is_transaction_mode;
 
 impl Row {
     /// Returns whether ALTER SYSTEM can change the setting. It cannot change those that are read-only or have no effect,

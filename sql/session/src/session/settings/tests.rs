@@ -6,8 +6,7 @@ use super::*;
 #[test]
 fn every_setting_of_postgresql_says_who_may_change_it() {
     let undescribed = Settings::default().all().map(|(name, _)| name).collect::<Vec<_>>();
-    let undescribed =
-        undescribed.into_iter().filter(|name| super::super::setting_descriptions::context_of(name).is_empty());
+    let undescribed = undescribed.into_iter().filter(|name| super::descriptions::context_of(name).is_empty());
     let expected = [COLUMNAR, READ_FROM, TRACE_SAMPLE_RATE];
     assert_eq!(Vec::from_iter(undescribed), expected);
     assert!(needs_superuser(REPLICATION_ROLE) && needs_superuser("LOG_STATEMENT") && !needs_superuser("work_mem"));
@@ -15,7 +14,7 @@ fn every_setting_of_postgresql_says_who_may_change_it() {
 
 fn started(startup: &[(String, String)]) -> SqlResult<Settings> {
     let mut settings = Settings::default();
-    for (name, value) in crate::session::start_options::all(startup)? {
+    for (name, value) in super::start_options::all(startup)? {
         settings.set(&name, &value)?;
     }
     settings.begin(BTreeMap::new());

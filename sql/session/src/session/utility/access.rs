@@ -7,6 +7,11 @@ use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
     name::quoted,
 };
+use ddl::{
+    PendingDdl,
+    access::{grant, owner, policy},
+    drop::Request,
+};
 use futures::future::BoxFuture;
 use pg::{
     RoleName,
@@ -14,11 +19,8 @@ use pg::{
     policy::PolicyAction,
 };
 
-use super::UtilityStatement;
-use crate::{
-    ddl::{PendingDdl, drop::Request, grant, owner, policy},
-    session::{Session, command::SchemaStatement, portal::RunningStatement, settings::SEARCH_PATH},
-};
+use super::{UtilityStatement, command::SchemaStatement};
+use crate::session::{Session, protocol::portal::RunningStatement, settings::SEARCH_PATH};
 
 impl UtilityStatement for AccessStatement {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {

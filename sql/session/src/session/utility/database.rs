@@ -6,19 +6,20 @@ use catalog::{
     access::{Securable, denied},
     error::{SqlError, SqlResult, SqlState},
 };
+use ddl::{
+    access::authorize,
+    database::{
+        self,
+        database_copy::{SourceDatabase, SourceKind},
+    },
+    replication::subscription,
+};
 use futures::future::BoxFuture;
 use pg::DatabaseStatement;
 use proto::wire::SignalRequest;
 
-use super::UtilityStatement;
-use crate::{
-    ddl::{
-        authorize, database,
-        database_copy::{SourceDatabase, SourceKind},
-        subscription,
-    },
-    session::{Session, command::SchemaStatement, portal::RunningStatement},
-};
+use super::{UtilityStatement, command::SchemaStatement};
+use crate::session::{Session, protocol::portal::RunningStatement};
 
 /// How long to wait for other sessions to leave a database, for example before DROP DATABASE.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -6,6 +6,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     name::RelationName,
 };
+use ddl::table::{alter_table, definition};
 use futures::future::BoxFuture;
 use pg::{
     access::AccessStatement,
@@ -15,14 +16,12 @@ use pg::{
     },
     domains::AlterDomain,
 };
+use syntax::{Command, operator_chains};
 
-use super::{ClassifiedStatement, UtilityStatement, materialized::CreateMaterializedView, shared};
-use crate::session::log_settings::LogClass;
-use crate::{
-    ddl::{alter_table, definition},
-    session::{Session, command::SchemaStatement, portal::RunningStatement},
-    statement::{Command, operator_chains},
+use super::{
+    ClassifiedStatement, UtilityStatement, command::SchemaStatement, materialized::CreateMaterializedView, shared,
 };
+use crate::session::{Session, protocol::portal::RunningStatement, settings::log_settings::LogClass};
 
 /// A parsed statement together with its SQL text.
 #[derive(Debug)]
@@ -106,7 +105,7 @@ impl UtilityStatement for EventTriggerStatement {
 impl UtilityStatement for pg::ddl::DropOfNothing {
     fn run<'a>(&'a self, session: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            let notices = crate::ddl::drop::of_nothing(&session.snapshot(), self)?;
+            let notices = ddl::drop::of_nothing(&session.snapshot(), self)?;
             session.notices.extend(notices);
             Ok(RunningStatement::done(self.tag))
         })

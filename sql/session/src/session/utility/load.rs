@@ -10,7 +10,7 @@ use catalog::{
 use futures::future::BoxFuture;
 
 use super::{UtilityStatement, shared};
-use crate::session::{Session, log_settings::LogClass, portal::RunningStatement};
+use crate::session::{Session, protocol::portal::RunningStatement, settings::log_settings::LogClass};
 
 /// A LOAD statement, with the name of the library's file.
 #[derive(Debug)]

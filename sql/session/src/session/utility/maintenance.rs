@@ -11,7 +11,9 @@ use catalog::{
     table_locks::Mode,
     types::FormatSettings,
 };
+use ddl::{PendingDdl, constraint::foreign_key};
 use futures::future::BoxFuture;
+use gateway::table_locks::TableLockRequest;
 use pg::{
     ddl::{AlterAction, AlterTable, Ddl, Hint},
     maintenance::{Maintenance, MaintenanceTarget, RelationName},
@@ -21,15 +23,12 @@ use table::{
     statistics::{AnalyzeOptions, distribution::DEFAULT_TARGET, partitioned::store_row_counts},
 };
 
-use super::{UtilityStatement, shared};
-use crate::session::log_settings::LogClass;
-use crate::{
-    ddl::{PendingDdl, foreign_key},
-    session::{
-        Session, command::SchemaStatement, evaluator::SessionEvaluator, portal::RunningStatement,
-        settings::STATISTICS_TARGET,
-    },
-    table_locks::TableLockRequest,
+use super::{UtilityStatement, command::SchemaStatement, shared};
+use crate::session::{
+    Session,
+    host::evaluator::SessionEvaluator,
+    protocol::portal::RunningStatement,
+    settings::{STATISTICS_TARGET, log_settings::LogClass},
 };
 
 const PG_CATALOG: &str = "pg_catalog";
@@ -105,7 +104,7 @@ impl Session {
             return chosen.map(drop).ok_or_else(|| SqlError::new(SqlState::UNDEFINED_OBJECT, message));
         };
         if table.family.partitioned_by.is_some() {
-            return crate::ddl::hint::check_clusterable(table, index);
+            return ddl::table::hint::check_clusterable(table, index);
         }
         let name = pg::ddl::RelationName::qualified(&table.schema, &table.name);
         let actions = vec![AlterAction::Hint(Hint::Cluster(Some(index.to_owned())))];

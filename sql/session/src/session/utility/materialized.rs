@@ -5,17 +5,17 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     name::RelationName,
 };
+use ddl::table::materialized::{self, Change};
 use futures::future::BoxFuture;
 use pg::{
     Value, aliases,
     ddl::{CreateTableAs, Refresh},
 };
 
-use super::UtilityStatement;
+use super::{UtilityStatement, command::SchemaStatement};
 use crate::{
-    ddl::materialized::{self, Change},
     plan::QueryStatement,
-    session::{Session, command::SchemaStatement, create_as::CreateAsOutcome, portal::RunningStatement},
+    session::{Session, protocol::portal::RunningStatement, query::create_as::CreateAsOutcome},
 };
 
 /// A parsed CREATE MATERIALIZED VIEW statement.
@@ -143,7 +143,7 @@ impl Session {
         let filled = filled.and(if has_deferred { self.check_unrestricted("fire deferred trigger") } else { Ok(()) });
         self.leave_frames(depth);
         let is_own = |error: &SqlError| !concurrently && error.object.table.as_deref() == Some(table.name.as_str());
-        filled.map_err(|error| if is_own(&error) { crate::ddl::index::not_created(error) } else { error })?;
+        filled.map_err(|error| if is_own(&error) { ddl::index::not_created(error) } else { error })?;
         self.set_protection(lifted)?;
         let has_key = |now: &catalog::Table| now.indexes.iter().any(|index| index.unique);
         if concurrently && has_key(&table) && !self.snapshot().by_id(table.id).is_some_and(has_key) {

@@ -2,12 +2,20 @@
 //! file here and an entry in [`READERS`] or `ddl::dispatch`.
 
 mod access;
+pub mod command;
 mod database;
+mod database_copy;
 mod ddl;
+mod dry_run;
+pub(super) mod event_triggers;
 mod load;
 mod maintenance;
 mod materialized;
+mod regions;
 mod reindex;
+mod subscription;
+mod table_rewrite;
+mod temporary;
 mod two_phase;
 
 use std::{fmt, sync::Arc};
@@ -22,16 +30,13 @@ use pg::{
     domains::AlterDomain,
     settings::{Assignment, SetStatement},
 };
+use syntax::{Command, SplitStatement, namespace_grant, parse::check_size, parse_one, split::skip_blank, split_points};
 
+use self::command::SchemaStatement;
 use super::{
     Session,
-    command::SchemaStatement,
-    log_settings::LogClass,
-    portal::RunningStatement,
-    settings::{ROLE, SEED, SystemAssignment},
-};
-use crate::statement::{
-    Command, SplitStatement, namespace_grant, parse::check_size, parse_one, split::skip_blank, split_points,
+    protocol::portal::RunningStatement,
+    settings::{ROLE, SEED, SystemAssignment, log_settings::LogClass},
 };
 
 /// A utility statement (DDL, VACUUM and the like), which runs without the planner and the executor.
@@ -59,7 +64,7 @@ pub trait UtilityStatement: fmt::Debug + Send + Sync {
 
 /// A parsed statement: either a utility statement with its own `run` method, or a command that needs planning.
 #[derive(Clone, Debug)]
-pub(super) enum ClassifiedStatement {
+pub enum ClassifiedStatement {
     Utility(Arc<dyn UtilityStatement>),
     Command(Command),
 }

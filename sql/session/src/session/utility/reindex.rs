@@ -1,5 +1,5 @@
 //! REINDEX (PostgreSQL manual, REINDEX): selects the indexes, and handles locks and transactions.
-//! [`crate::ddl::reindex`] rebuilds them.
+//! [`ddl::index::reindex`] rebuilds them.
 //!
 //! A primary key has nothing to rebuild, because the rows are stored under it. The exception is a table whose keys were
 //! computed by another version of the collator: it is rewritten as a whole.
@@ -12,20 +12,19 @@ use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
     table_locks::Mode,
 };
+use ddl::{
+    PendingDdl,
+    constraint::foreign_key,
+    index::{abandon_build, not_created, reindex::Rebuild, set_state},
+};
 use futures::future::BoxFuture;
 use pg::maintenance::{Reindex, ReindexScope};
+use table::{codec::IndexCodec, constraint::unique::all_distinct, write::Target};
 
 use super::{UtilityStatement, shared};
-use crate::session::log_settings::LogClass;
-use crate::{
-    ddl::{
-        PendingDdl, foreign_key,
-        index::{abandon_build, not_created, set_state},
-        reindex::Rebuild,
-    },
-    session::{Session, evaluator::SessionEvaluator, portal::RunningStatement},
+use crate::session::{
+    Session, host::evaluator::SessionEvaluator, protocol::portal::RunningStatement, settings::log_settings::LogClass,
 };
-use table::{codec::IndexCodec, constraint::unique::all_distinct, write::Target};
 
 const TAG: &str = "REINDEX";
 
@@ -165,10 +164,7 @@ impl Session {
             self.snapshot().by_id(*id).filter(|table| table.check_collator_versions().is_err()).cloned()
         {
             let rebuild = pg::ddl::Ddl::RebuildKeys(pg::ddl::RelationName::qualified(&table.schema, &table.name));
-            return self
-                .schema_change(crate::session::command::SchemaStatement::Ddl(&rebuild, TAG), false)
-                .await
-                .map(drop);
+            return self.schema_change(super::command::SchemaStatement::Ddl(&rebuild, TAG), false).await.map(drop);
         }
         let mode = if concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
         self.lock_for(TAG, |_| vec![(*id, mode)]).await?;

@@ -6,8 +6,7 @@ use catalog::error::{SqlError, SqlResult};
 use futures::future::BoxFuture;
 
 use super::{UtilityStatement, shared};
-use crate::session::log_settings::LogClass;
-use crate::session::{Session, portal::RunningStatement};
+use crate::session::{Session, protocol::portal::RunningStatement, settings::log_settings::LogClass};
 
 /// As in PostgreSQL, a PREPARE TRANSACTION that fails ends the transaction.
 #[derive(Debug)]

@@ -5,8 +5,14 @@ pub mod random;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::{error::SqlResult, types::Datum};
 use columnar::{Engine, Limits, RowScan};
-use session::{Gateway, GatewayConfig, LocalSession, SqlResult, Startup, Step, types::Datum};
+use gateway::{
+    Gateway,
+    config::{GatewayConfig, Startup},
+};
+use session::SqlNode;
+use session::{LocalSession, Step};
 
 /// Starts a local kv layer with region boundaries at the first three user tables.
 pub fn local() -> kv::local::LocalKv {
@@ -28,13 +34,13 @@ fn local_with(config: kv::ClientConfig) -> kv::local::LocalKv {
     kv::local::LocalKv::start_with(&borders, Some(Arc::new(RowScan::default())), config)
 }
 
-/// Creates and starts a gateway.
-pub async fn gateway(local: &kv::local::LocalKv) -> Arc<Gateway> {
-    planted_gateway(local, session::planted::PlantedSlot::default()).await
+/// Creates and starts a SQL node.
+pub async fn node(local: &kv::local::LocalKv) -> Arc<SqlNode> {
+    planted_node(local, catalog::planted::PlantedSlot::default()).await
 }
 
-/// Creates and starts a gateway with a deliberately injected bug.
-pub async fn planted_gateway(local: &kv::local::LocalKv, plant: session::planted::PlantedSlot) -> Arc<Gateway> {
+/// Creates and starts a SQL node with a deliberately injected bug.
+pub async fn planted_node(local: &kv::local::LocalKv, plant: catalog::planted::PlantedSlot) -> Arc<SqlNode> {
     start(Gateway::with_plant(config(local), plant)).await
 }
 
@@ -48,20 +54,20 @@ pub fn config(local: &kv::local::LocalKv) -> GatewayConfig {
         columnar: Some(Arc::new(Engine::new(Limits::default()))),
         spill: Default::default(),
         background: None,
-        publishers: None,
     }
 }
 
-/// Starts a gateway.
-pub async fn start(gateway: Arc<Gateway>) -> Arc<Gateway> {
-    gateway.start().await.expect("the gateway starts");
-    gateway
+/// Starts a SQL node around `gateway`.
+pub async fn start(gateway: Arc<Gateway>) -> Arc<SqlNode> {
+    let node = SqlNode::new(gateway, None);
+    node.start().await.expect("the node starts");
+    node
 }
 
 /// Opens a session as the user `postgres` in the database `postgres`.
-pub fn connect(gateway: &Arc<Gateway>) -> LocalSession {
+pub fn connect(node: &Arc<SqlNode>) -> LocalSession {
     let startup = Startup { user: "postgres".into(), database: "postgres".into(), ..Startup::default() };
-    let mut session = gateway.connect_local(startup).expect("the session is let in");
+    let mut session = node.connect_local(startup).expect("the session is let in");
     session.take_parameter_changes();
     session
 }

@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use catalog::error::SqlResult;
+use gateway::Gateway;
 use proptest::{
     prelude::*,
     test_runner::{RngAlgorithm, TestRng, TestRunner},
 };
-use session::{Gateway, LocalSession, SqlResult, Step};
+use session::SqlNode;
+use session::{LocalSession, Step};
 
 use super::connect;
 
@@ -37,11 +40,11 @@ pub async fn run(session: &mut LocalSession, sql: &str) -> SqlResult<Option<i64>
 /// Runs the setup statements `before`, then `statements` in their sessions, and commits. Returns the first internal
 /// error (class XX). Other errors are expected: violations, conflicts, statements in failed transactions.
 pub async fn play(
-    gateway: &Arc<Gateway>,
+    node: &Arc<SqlNode>,
     before: impl IntoIterator<Item = &str>,
     statements: &[SessionStatement],
 ) -> Option<String> {
-    let mut sessions: Vec<LocalSession> = (0..SESSIONS).map(|_| connect(gateway)).collect();
+    let mut sessions: Vec<LocalSession> = (0..SESSIONS).map(|_| connect(node)).collect();
     for sql in before {
         run(&mut sessions[0], sql).await.expect(sql);
     }

@@ -1,0 +1,189 @@
+//! Backup and restore within the cluster. The command-line tool (`crate`) reads and writes the backup's files.
+//!
+//! ```text
+//!   backup    begin: hold, timestamp, catalog, ranges ─► export of each range, run by run ─► release
+//!   restore   begin: the cluster must be new, DDL is refused ─► load of each run ─► finish: commit the catalog
+//! ```
+//!
+//! A run is a sorted batch of keys and values. Every step may be repeated, on any node. Rows are invisible until their
+//! catalog is written, so a restore is atomic.
+//!
+//! Two things could delete rows that a backup still needs. Garbage collection is held back by a snapshot that each node
+//! keeps open. The deletion of dropped tables is held back by a replicated [`hold`].
+//!
+//! With a schedule, one node takes the backups by itself ([`BackupTerm`]), and also stores the changes between them
+//! ([`ChangeLog`]). The tool applies those to a backup's runs, so the cluster restores any time in the same way.
+
+mod change_log;
+mod live_keys;
+mod restore;
+mod schedule;
+
+use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    garbage, store,
+};
+use gateway::{Gateway, backup_hold as hold, thread::yield_now};
+use kv::{ScanOptions, SortedRun, SortedRunBuilder, Txn};
+use proto::{
+    KeyRange, Timestamp,
+    keyspace::{FIRST_USER_TABLE, NAMESPACES_KEYSPACE, SQL_KEYSPACE, keyspace_range, table_prefix, table_range},
+    version::Feature,
+};
+
+pub use self::{
+    change_log::ChangeLog,
+    live_keys::{LiveKeys, permanent_catalog},
+    restore::{begin_restore, finish_restore, restore_run, split_for_restore},
+    schedule::{
+        BackupStatus, BackupTerm, ScheduleClaim, backup_schedule, backup_status, check_backup_schedule,
+        claim_backup_schedule, set_backup_schedule,
+    },
+};
+
+/// Target size of an exported run (a sorted batch of rows). The run ends with the row that reaches this size.
+const RUN_BYTES: usize = 16 << 20;
+/// Bytes read per scan request of a backup. Kept small because sessions on the same thread wait during the read.
+const PAGE_BYTES: u64 = 256 << 10;
+
+/// The description of a backup that has begun: its snapshot, its catalog, and the key ranges to export.
+#[derive(Debug)]
+pub struct Contents {
+    /// The id of the backup's hold: a stored record that keeps dropped tables from being deleted during the backup.
+    pub hold: u64,
+    /// The timestamp of the backup's snapshot.
+    pub ts: Timestamp,
+    /// An id greater than all row ids and namespace ids in the snapshot.
+    pub next_id: u64,
+    /// The backup's metadata: the rows of the system tables, and the list of the key-value API's namespaces.
+    pub catalog: SortedRun,
+    /// The key ranges to export in addition to `catalog`, in key order.
+    pub ranges: Vec<KeyRange>,
+}
+
+/// Returns the key ranges that a backup holds besides the catalog, in key order: those of the planner's statistics, of
+/// the SQL tables with the large objects, and of the public KV service's namespaces.
+pub fn data_ranges() -> [KeyRange; 3] {
+    [
+        table_range(SQL_KEYSPACE, store::STATISTICS),
+        KeyRange::new(table_prefix(SQL_KEYSPACE, FIRST_USER_TABLE), keyspace_range(SQL_KEYSPACE).end),
+        KeyRange::new(keyspace_range(NAMESPACES_KEYSPACE).end, Bytes::new()),
+    ]
+}
+
+/// Returns the key ranges of a backup's catalog, in key order.
+pub fn catalog_ranges() -> impl Iterator<Item = KeyRange> {
+    store::BACKED_UP
+        .into_iter()
+        .map(|table| table_range(SQL_KEYSPACE, table))
+        .chain([keyspace_range(NAMESPACES_KEYSPACE)])
+}
+
+async fn catalog_rows(txn: &Txn) -> SqlResult<Vec<(Bytes, Bytes)>> {
+    let mut rows = Vec::new();
+    for range in catalog_ranges() {
+        let mut scan = txn.scan(ScanOptions { range, ..Default::default() });
+        while let Some(page) = scan.next_page().await? {
+            rows.extend(page.rows);
+        }
+    }
+    Ok(rows)
+}
+
+/// Returns `range` minus `holes`. The holes lie inside the range and may overlap.
+fn without(range: KeyRange, mut holes: Vec<KeyRange>) -> Vec<KeyRange> {
+    holes.sort_by(|a, b| a.start.cmp(&b.start));
+    let (mut left, mut start) = (Vec::new(), range.start);
+    for hole in holes {
+        left.push(KeyRange::new(start.clone(), hole.start));
+        start = start.max(hole.end);
+    }
+    left.push(KeyRange::new(start, range.end));
+    left.retain(|range| !range.is_empty());
+    left
+}
+
+/// Begins a backup: takes a snapshot, and postpones the deletion of dropped tables until the backup ends. Temporary
+/// objects and dropped data are left out. Fails with 55000 during a restore.
+pub async fn begin_backup(gateway: &Gateway) -> SqlResult<Contents> {
+    let hold = hold::take(gateway.client()).await?;
+    let txn = gateway.client().begin().await?;
+    pin(gateway, txn.start_ts());
+    store::next_id(&txn).await?;
+    let catalog = store::load(&txn).await?;
+    let temporary = catalog.tables().filter(|table| live_keys::is_temporary(&table.schema));
+    let mut holes = Vec::from_iter(temporary.map(|table| store::rows_of(table.storage_id)));
+    let noted = garbage::notes(&txn).await?.into_iter().map(|note| note.garbage);
+    holes.extend(noted.filter(|garbage| !garbage.is_published(&catalog)).map(garbage::Garbage::keys));
+    let records = catalog_rows(&txn).await?;
+    let records = permanent_catalog(records.iter().map(|(key, value)| (&key[..], &value[..])))?;
+    let [statistics, tables, namespaces] = data_ranges();
+    // Release 0.1.0 refuses to restore statistics.
+    let has_statistics = gateway.config().pd.cluster_version().await?.allows(Feature::LogicalReplication);
+    let statistics = Vec::from_iter(has_statistics.then_some(statistics));
+    let ranges = [statistics, without(tables, holes), vec![namespaces]].concat();
+    Ok(Contents {
+        hold,
+        ts: txn.start_ts(),
+        next_id: gateway.config().pd.alloc_ids(1).await?,
+        catalog: records,
+        ranges,
+    })
+}
+
+/// Keeps a running backup's data from being deleted for another `hold::TERM`. Fails with 55000 if the backup was
+/// not renewed in time and has lost that protection, or has begun before an unsafe recovery.
+pub async fn renew_backup(gateway: &Gateway, hold: u64, ts: Timestamp) -> SqlResult<()> {
+    if ts < gateway.client().timeline_start().await? {
+        let message = "the backup was interrupted by an unsafe recovery, and its snapshot is gone";
+        return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+    }
+    hold::renew(gateway.client(), hold).await?;
+    pin(gateway, ts);
+    Ok(())
+}
+
+/// Ends a backup. Removes the record `hold`, which postponed the deletion of dropped tables during the backup.
+pub async fn end_backup(gateway: &Gateway, hold: u64) -> SqlResult<()> {
+    hold::release(gateway.client(), hold).await
+}
+
+/// Keeps a snapshot at `ts` open for `hold::TERM`, which holds garbage collection back.
+fn pin(gateway: &Gateway, ts: Timestamp) {
+    let (snapshot, term) = (gateway.client().begin_at(ts), gateway.config().clock.sleep(hold::TERM));
+    gateway.config().spawn.spawn(Box::pin(async move {
+        term.await;
+        drop(snapshot);
+    }));
+}
+
+/// Returns the first run (sorted batch of rows) of `range` at `ts`, and the start key of the next run. The same
+/// rows always give the same runs. Fails with 72000 if the snapshot is too old.
+pub async fn export(gateway: &Gateway, ts: Timestamp, range: KeyRange) -> SqlResult<(SortedRun, Option<Bytes>)> {
+    let txn = gateway.client().begin_at(ts);
+    let mut scan = txn.scan(ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
+    let mut rows = SortedRunBuilder::default();
+    while let Some(page) = scan.next_page().await? {
+        for (key, value) in page.rows {
+            if rows.bytes() >= RUN_BYTES {
+                return Ok((rows.sort()?, Some(key)));
+            }
+            rows.push(&key, &value);
+        }
+        yield_now().await;
+    }
+    Ok((rows.sort()?, None))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn holes_may_nest_and_touch() {
+        let holes =
+            vec![KeyRange::new("m", "p"), KeyRange::new("a", "c"), KeyRange::new("n", "o"), KeyRange::new("p", "q")];
+        assert_eq!(without(KeyRange::new("a", "z"), holes), [KeyRange::new("c", "m"), KeyRange::new("q", "z")]);
+    }
+}

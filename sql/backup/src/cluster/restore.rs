@@ -1,0 +1,151 @@
+//! Restore into a new cluster. Tables keep their ids, so rows are loaded under the keys that they had.
+//!
+//! Two catalog counters record the state of a restore. `RESTORED` holds the restored time. `NEXT_ID`, the counter
+//! for object ids, holds the special value `RESTORING` until the restore ends, so that no object can be created.
+
+use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    object,
+    role::LAST_SYSTEM_OID,
+    store::{self, CATALOG_VERSION, NEXT_ID, RESTORED, RESTORING, counter, set_counter},
+    subscription,
+};
+use gateway::{Gateway, split};
+use kv::{CommitOptions, CommitTsFloor, SortedRun, Txn};
+use proto::{
+    Timestamp,
+    keyspace::{FIRST_USER_TABLE, NAMESPACES_KEYSPACE, keyspace_range},
+};
+
+use super::{catalog_ranges, catalog_rows, data_ranges, live_keys::system_table, schedule};
+
+/// Maximum number of ids that PD allocates in one request.
+const IDS_AT_ONCE: u64 = 1 << 20;
+
+#[derive(PartialEq)]
+enum Stage {
+    NotBegun,
+    Loading,
+    Finished,
+}
+
+fn refused(message: &str) -> SqlError {
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
+
+fn misplaced() -> SqlError {
+    SqlError::new(SqlState::DATA_CORRUPTED, "a file of the backup has keys that do not belong into it")
+}
+
+async fn stage(txn: &Txn, backup: Timestamp) -> SqlResult<Stage> {
+    match counter(txn, RESTORED).await? {
+        None => Ok(Stage::NotBegun),
+        Some(other) if other != backup.0 => {
+            let earlier = format!("the cluster has received another restore (--to-time {})", Timestamp(other));
+            Err(refused(&format!("{earlier}: repeat that one, or restore into a new cluster")))
+        }
+        Some(_) if counter(txn, NEXT_ID).await? == Some(RESTORING) => Ok(Stage::Loading),
+        Some(_) => Ok(Stage::Finished),
+    }
+}
+
+/// Returns whether the cluster has never had a table, other object, role or namespace. Only then is it certain that no
+/// node has cached or written anything under an id that the backup uses.
+async fn is_new(txn: &Txn) -> SqlResult<bool> {
+    let namespaces = keyspace_range(NAMESPACES_KEYSPACE);
+    for database in Vec::from_iter(store::load(txn).await?.databases().map(|database| database.id)) {
+        if !catalog::large_object::LargeObjects::new(txn.clone(), database).is_empty().await? {
+            return Ok(false);
+        }
+    }
+    Ok(store::next_id(txn).await? == FIRST_USER_TABLE
+        && store::load(txn).await?.roles().last_oid == LAST_SYSTEM_OID
+        && !catalog_rows(txn).await?.iter().any(|(key, _)| namespaces.contains(key)))
+}
+
+/// Returns a catalog record as it is restored. Subscriptions are disabled, because the original cluster may still use
+/// their slots.
+fn restored_record(key: &[u8], value: &[u8]) -> SqlResult<Bytes> {
+    let object = (system_table(key) == Some(store::OBJECTS)).then(|| object::decode(value)).transpose()?;
+    Ok(match object.filter(|object| object.subscription().is_some()) {
+        Some(object) => object::encode(&subscription::disabled(&object)),
+        None => Bytes::copy_from_slice(value),
+    })
+}
+
+/// Begins or resumes the restore of a backup. Returns `false` if that restore has already finished. Fails with
+/// 55000 if the cluster is not new.
+pub async fn begin_restore(gateway: &Gateway, backup: Timestamp, next_id: u64) -> SqlResult<bool> {
+    let txn = gateway.client().begin().await?;
+    match stage(&txn, backup).await? {
+        Stage::Finished => return gateway.publish(store::version(&txn).await?.into()).await.map(|()| false),
+        Stage::Loading => {}
+        Stage::NotBegun if !is_new(&txn).await? => {
+            return Err(refused("the cluster has or had tables, roles or other objects: restore into a new cluster"));
+        }
+        // The change log would miss the rows that the restore loads.
+        Stage::NotBegun if schedule::read(&txn).await?.is_some() => {
+            return Err(refused("the cluster has a backup schedule: remove it, and set it again after the restore"));
+        }
+        Stage::NotBegun => {
+            set_counter(&txn, RESTORED, backup.0)?;
+            set_counter(&txn, NEXT_ID, RESTORING)?;
+            store::commit(&txn).await?;
+            tracing::info!(backup = backup.0, "a restore begins");
+        }
+    }
+    let mut count = 1;
+    while count > 0 {
+        let reached = gateway.config().pd.alloc_ids(count as u32).await? + count;
+        count = next_id.saturating_sub(reached).min(IDS_AT_ONCE);
+    }
+    Ok(true)
+}
+
+/// Splits regions at `borders`, so that the rows of a restore arrive in regions of the usual size.
+pub async fn split_for_restore(gateway: &Gateway, borders: Vec<Bytes>) -> SqlResult<()> {
+    split::split_at(gateway.config().clone(), borders).await
+}
+
+/// Loads one sorted batch of a backup's rows. Fails with 55000 unless that backup is being restored.
+pub async fn restore_run(gateway: &Gateway, backup: Timestamp, run: SortedRun) -> SqlResult<()> {
+    let (Some(first), Some(last)) = (run.first_key(), run.last_key()) else { return Ok(()) };
+    if !data_ranges().iter().any(|range| range.contains(first) && range.contains(last)) {
+        return Err(misplaced());
+    }
+    // Write the rows at the timestamp at which the restore was seen to be still running. Then, even if the write is
+    // delayed, it is older than anything written after the restore and cannot overwrite that.
+    let txn = gateway.client().begin().await?;
+    if stage(&txn, backup).await? != Stage::Loading {
+        return Err(refused("no restore of this backup is under way"));
+    }
+    Ok(gateway.client().load(txn.start_ts(), run, false).await?)
+}
+
+/// Finishes a restore: replaces the catalog, including roles and login rules, and publishes it to all gateways.
+pub async fn finish_restore(gateway: &Gateway, backup: Timestamp, catalog: &SortedRun) -> SqlResult<()> {
+    let txn = gateway.client().begin().await?;
+    let mut version = store::version(&txn).await?;
+    match stage(&txn, backup).await? {
+        Stage::NotBegun => return Err(refused("no restore of this backup is under way")),
+        Stage::Finished => return gateway.publish(version.into()).await,
+        Stage::Loading => {}
+    }
+    catalog_rows(&txn).await?.into_iter().try_for_each(|(key, _)| txn.delete(key))?;
+    let ranges = Vec::from_iter(catalog_ranges());
+    for (key, value) in catalog.rows() {
+        if !ranges.iter().any(|range| range.contains(key)) {
+            return Err(misplaced());
+        }
+        txn.put(key.to_vec(), restored_record(key, value)?)?;
+        txn.make_room().await?;
+    }
+    // A catalog that this build cannot read must not be committed.
+    version = version.max(store::load(&txn).await?.version) + 1;
+    set_counter(&txn, CATALOG_VERSION, version)?;
+    set_counter(&txn, RESTORED, backup.0)?;
+    txn.commit(CommitOptions { floor: CommitTsFloor::Pd, max_commit_ts: None }).await?;
+    gateway.publish(version.into()).await?;
+    ddl::upgrade::upgrade_definitions(gateway).await
+}

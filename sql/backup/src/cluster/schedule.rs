@@ -1,0 +1,281 @@
+//! The backup schedule, and the election of the node that carries it out (`crate::scheduler`).
+//!
+//! ```text
+//!   system table 21     0 u32 → format version ‖ BackupScheduleState (backup.proto)
+//! ```
+//!
+//! A gateway claims the schedule if its owner has resigned or lost its catalog lease. Each claim starts a *term*, and
+//! only the newest term can change the record.
+//!
+//! A service safe point at or below the record's `logged_until` keeps the changes that are not logged yet. It is
+//! renewed only while the log advances, so an unreachable location holds garbage collection back for a bounded time.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use catalog::{
+    changes::CatalogChanges,
+    descriptor::record::{record_of, versioned},
+    error::{SqlError, SqlResult, SqlState},
+    store::{self, BACKUP_SCHEDULE},
+};
+use gateway::Gateway;
+use kv::{CommitOptions, CommitTsFloor, Txn};
+use proto::{
+    Timestamp,
+    version::Feature,
+    wire::{BackupSchedule, BackupScheduleState},
+};
+
+/// The maximum number of attempts at a change of the record. Its writers are an operator and one or two nodes.
+const ATTEMPTS: usize = 50;
+/// The bounds of `BackupSchedule.log_interval_ms`. Each interval costs two files and a write of PD.
+const LOG_INTERVALS_MS: std::ops::RangeInclusive<u64> = 100..=3_600_000;
+/// The maximum of `BackupSchedule.catch_up_ms`: 30 days, like that of `--gc-retention`.
+const CATCH_UP_MAX_MS: u64 = 30 * 24 * 3_600_000;
+
+/// How far the cluster's scheduled backups are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupStatus {
+    /// The directory or URL of the backups. It holds no credentials.
+    pub location: String,
+    /// The snapshot of the newest scheduled backup.
+    pub last_backup: Option<Timestamp>,
+    /// The newest span of time, with both ends, to any moment of which the cluster can be restored.
+    pub restorable: Option<(Timestamp, Timestamp)>,
+    /// Why the change log or the backups do not advance, or that the log has a gap which no backup follows yet.
+    pub error: Option<String>,
+}
+
+impl BackupStatus {
+    /// Summarizes the stored state of a schedule.
+    pub fn of(state: &BackupScheduleState) -> Self {
+        let known = |ts: u64| (ts != 0).then_some(Timestamp(ts));
+        let gap = (state.gap_since != 0 && state.restorable_from == 0)
+            .then_some("the change log has a gap; later times are restorable once the next backup has finished");
+        let errors = [state.log_error.as_str(), state.backup_error.as_str()];
+        BackupStatus {
+            location: state.schedule.as_ref().map(|schedule| schedule.location.clone()).unwrap_or_default(),
+            last_backup: known(state.last_backup),
+            restorable: known(state.restorable_from).map(|from| (from, from.max(Timestamp(state.logged_until)))),
+            error: errors.into_iter().find(|error| !error.is_empty()).or(gap).map(str::to_owned),
+        }
+    }
+}
+
+fn key() -> Bytes {
+    store::id_key(BACKUP_SCHEDULE, 0)
+}
+
+/// Returns the name of the service safe point of the schedule with this id.
+fn service(id: u64) -> String {
+    format!("backup-{id}")
+}
+
+/// Returns the state of the schedule as `txn` sees it, if there is a schedule.
+pub(super) async fn read(txn: &Txn) -> SqlResult<Option<BackupScheduleState>> {
+    txn.get(&key()).await?.map(|stored| record_of(&stored)).transpose()
+}
+
+fn check_intervals(schedule: &BackupSchedule) -> Result<(), &'static str> {
+    if schedule.backup_interval_ms.min(schedule.retention_ms) < 1000 {
+        Err("the interval between backups and their retention must be a second or more")
+    } else if !LOG_INTERVALS_MS.contains(&schedule.log_interval_ms) {
+        Err("the interval of the change log must be between 100 ms and an hour")
+    } else if !(3 * schedule.log_interval_ms..=CATCH_UP_MAX_MS).contains(&schedule.catch_up_ms) {
+        Err("the time for catching up must be between three intervals of the change log and 30 days")
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns the backup schedule with its progress, or `None` if there is none.
+pub async fn backup_schedule(gateway: &Gateway) -> SqlResult<Option<BackupScheduleState>> {
+    read(&gateway.client().begin().await?).await
+}
+
+/// Returns how far the scheduled backups are, or `None` without a schedule.
+pub async fn backup_status(gateway: &Gateway) -> SqlResult<Option<BackupStatus>> {
+    Ok(backup_schedule(gateway).await?.as_ref().map(BackupStatus::of))
+}
+
+/// Checks that `schedule` may be set. Fails with 22023 for an interval out of bounds, and with 55000 during a
+/// restore or below cluster version 3.
+pub async fn check_backup_schedule(gateway: &Gateway, schedule: &BackupSchedule) -> SqlResult<()> {
+    check_intervals(schedule).map_err(|reason| SqlError::new(SqlState::INVALID_PARAMETER_VALUE, reason))?;
+    gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
+    store::check_no_restore(gateway.client()).await
+}
+
+/// Replaces the backup schedule by one that [`Gateway::check_backup_schedule`] has accepted, or removes it. The
+/// change log goes on without a gap if the location stays the same.
+///
+/// The commit raises the catalog version. So gateways need not poll for a schedule while there is none.
+pub async fn set_backup_schedule(gateway: &Gateway, schedule: Option<BackupSchedule>) -> SqlResult<()> {
+    let txn = gateway.client().begin().await?;
+    let old = read(&txn).await?;
+    let location = |schedule: &Option<BackupSchedule>| schedule.as_ref().map(|known| known.location.clone());
+    let (kept, ended) = match old {
+        Some(old) if location(&old.schedule) == location(&schedule) => (Some(old), None),
+        other => (None, other),
+    };
+    if schedule.is_some() {
+        let state = kept.unwrap_or(BackupScheduleState { id: txn.start_ts().0, ..Default::default() });
+        txn.put(key(), versioned(&BackupScheduleState { schedule, owner: 0, term: 0, ..state }))?;
+    } else {
+        txn.delete(key())?;
+    }
+    let version = gateway.write_catalog(&txn, &CatalogChanges::default(), None).await?;
+    txn.commit(CommitOptions { floor: CommitTsFloor::Pd, max_commit_ts: None }).await?;
+    if let Some(ended) = ended {
+        gateway.client().remove_service_safe_point(&service(ended.id)).await?;
+    }
+    gateway.publish(version).await
+}
+
+/// Makes this gateway carry out the schedule, unless there is none or another live gateway does.
+pub async fn claim_backup_schedule(gateway: &Arc<Gateway>) -> SqlResult<ScheduleClaim> {
+    let txn = gateway.client().begin().await?;
+    let Some(state) = read(&txn).await? else { return Ok(ScheduleClaim::NoSchedule) };
+    if state.owner != 0 && state.owner != gateway.id() && gateway.config().pd.gateway_alive(state.owner).await? {
+        return Ok(ScheduleClaim::OwnedElsewhere);
+    }
+    let (term, schedule) = (txn.start_ts().0, state.schedule.clone().unwrap_or_default());
+    let claim = BackupTerm { gateway: Arc::clone(gateway), id: state.id, term, schedule };
+    let store = gateway.client().local_store().map_or(0, |store| store.0);
+    txn.put(key(), versioned(&BackupScheduleState { owner: gateway.id(), store, term, ..state }))?;
+    store::commit(&txn).await?;
+    Ok(ScheduleClaim::Granted(claim))
+}
+
+/// The outcome of [`Gateway::claim_backup_schedule`].
+pub enum ScheduleClaim {
+    /// The cluster has no schedule.
+    NoSchedule,
+    /// Another gateway carries the schedule out.
+    OwnedElsewhere,
+    /// The caller has to carry the schedule out.
+    Granted(BackupTerm),
+}
+
+/// The time during which one gateway carries out the schedule.
+pub struct BackupTerm {
+    gateway: Arc<Gateway>,
+    id: u64,
+    term: u64,
+    schedule: BackupSchedule,
+}
+
+fn superseded() -> SqlError {
+    let message = "the backup schedule was changed, or another node has taken it over";
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
+
+impl BackupTerm {
+    /// Returns a number that no other term has.
+    pub fn number(&self) -> u64 {
+        self.term
+    }
+
+    /// Returns the schedule, which does not change during a term.
+    pub fn schedule(&self) -> &BackupSchedule {
+        &self.schedule
+    }
+
+    /// Returns whether this term is still the newest.
+    pub async fn is_current(&self) -> SqlResult<bool> {
+        Ok(backup_schedule(&self.gateway).await?.is_some_and(|state| state.term == self.term))
+    }
+
+    /// Returns the stored state and PD's time. Fails with 55000 if the term has ended.
+    pub async fn state(&self) -> SqlResult<(BackupScheduleState, Timestamp)> {
+        let txn = self.gateway.client().begin().await?;
+        Ok((self.state_in(&txn).await?, txn.start_ts()))
+    }
+
+    async fn state_in(&self, txn: &Txn) -> SqlResult<BackupScheduleState> {
+        read(txn).await?.filter(|state| state.term == self.term).ok_or_else(superseded)
+    }
+
+    /// Changes the stored state. `change` may run more than once. Fails with 55000 if the term has ended.
+    pub async fn update(&self, change: impl Fn(&mut BackupScheduleState)) -> SqlResult<()> {
+        for _ in 0..ATTEMPTS {
+            let txn = self.gateway.client().begin().await?;
+            let mut state = self.state_in(&txn).await?;
+            change(&mut state);
+            txn.put(key(), versioned(&state))?;
+            match store::commit(&txn).await {
+                Err(error) if error.is_retryable() || matches!(error, kv::Error::CommitUnknown(_)) => {}
+                outcome => return Ok(outcome.map(drop)?),
+            }
+        }
+        Err(SqlError::serialization("The backup schedule is being changed by too many nodes at once."))
+    }
+
+    /// Keeps the changes after `since` for the schedule's catch-up time. `since` must not lie after the stored
+    /// `logged_until`, from which the next term would continue.
+    ///
+    /// Success proves that none of these changes has been deleted so far. Otherwise it fails with 72000.
+    pub async fn keep_changes(&self, since: Timestamp) -> SqlResult<()> {
+        let (client, name) = (self.gateway.client(), service(self.id));
+        client.set_service_safe_point(&name, since, Duration::from_millis(self.schedule.catch_up_ms)).await?;
+        // An operator may have removed the schedule just before the call above.
+        if backup_schedule(&self.gateway).await?.is_none_or(|state| state.id != self.id) {
+            client.remove_service_safe_point(&name).await?;
+            return Err(superseded());
+        }
+        Ok(())
+    }
+
+    /// Returns the timestamp after which the change log continues, or `None` if a new log must begin: the schedule has
+    /// none yet, or its log has lost changes, or belongs to the timeline before an unsafe recovery.
+    pub async fn log_position(&self) -> SqlResult<Option<Timestamp>> {
+        let (state, _) = self.state().await?;
+        if state.logged_until != 0 && state.timeline_start != self.gateway.client().timeline_start().await?.0 {
+            tracing::warn!("the change log ends at an unsafe recovery, and a new backup follows");
+            return self.record_gap().await.map(|()| None);
+        }
+        Ok((state.logged_until != 0).then_some(Timestamp(state.logged_until)))
+    }
+
+    /// Begins a new change log at the current time, and returns that time.
+    ///
+    /// `saved_until` is the last timestamp of which the location has a file. Fails with 55000 until the cluster's
+    /// timestamps have passed it, because the logs of two timelines must not overlap.
+    pub async fn begin_log(&self, saved_until: Timestamp) -> SqlResult<Timestamp> {
+        let timeline_start = self.gateway.client().timeline_start().await?.0;
+        let (_, now) = self.state().await?;
+        if now <= saved_until {
+            let ahead_ms = saved_until.physical_ms() - now.physical_ms();
+            let message = format!("the location's files are {ahead_ms} ms ahead of the cluster's clock");
+            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        self.keep_changes(now).await?;
+        self.update(|state| (state.logged_until, state.timeline_start) = (now.0, timeline_start)).await?;
+        Ok(now)
+    }
+
+    /// Records that the log cannot go on from its position. A new log and a new backup follow.
+    pub async fn record_gap(&self) -> SqlResult<()> {
+        self.update(|state| {
+            state.gap_since = state.gap_since.max(state.logged_until);
+            (state.logged_until, state.restorable_from) = (0, 0);
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gap_is_an_error_until_a_backup_follows_it() {
+        let mut state = BackupScheduleState { gap_since: 5, logged_until: 9, last_backup: 3, ..Default::default() };
+        assert_eq!(BackupStatus::of(&state).restorable, None);
+        assert!(BackupStatus::of(&state).error.unwrap().contains("gap"));
+        state.restorable_from = 8;
+        assert_eq!(BackupStatus::of(&state).restorable, Some((Timestamp(8), Timestamp(9))));
+        assert_eq!(BackupStatus::of(&state).error, None);
+    }
+}

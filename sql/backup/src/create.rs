@@ -1,0 +1,239 @@
+//! Takes a backup: exports the cluster's key ranges at one snapshot, and writes the files and the manifest.
+
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    time::Duration,
+};
+
+use anyhow::{Context, ensure};
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, future::join_all, stream};
+use kv::{Clock, MonotonicClock};
+use platform::clock::SystemClock;
+use proto::{
+    KeyRange,
+    version::Feature,
+    wire::{ActivityRequest, BackupFile, BackupHold, BeginBackupRequest, BeginBackupResponse, ExportRequest},
+};
+use tokio::time::timeout;
+use tools::progress::{self, ProgressBar};
+
+use super::{
+    Nodes, Storage,
+    encryption::KeyMismatch,
+    format::{self, FORMAT, FileEntry, Manifest},
+    nodes::service,
+};
+
+/// The number of key ranges that are exported concurrently.
+const WORKERS: usize = 2;
+/// Throttles a backup while SQL clients are busy: after each export call, the worker sleeps for the call's duration
+/// times this factor.
+const REST_FACTOR: u32 = 9;
+/// For throttling, the duration of an export call is capped at this value. A longer call was probably waiting for a
+/// lock or an election, which is no reason to sleep longer.
+const WORK_MAX: Duration = Duration::from_millis(400);
+/// The interval between checks of the SQL clients' activity.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// A node's SQL clients count as busy, which slows the backup down, if they ran at least this many statements between
+/// two checks.
+const BUSY_STATEMENTS: u64 = 25;
+/// How often a backup renews its snapshot's protection from garbage collection. The protection lasts six times as long.
+const RENEW_EVERY: Duration = Duration::from_secs(gateway::backup_hold::TERM.as_secs() / 6);
+/// The timeout for asking one node to keep protecting the backup's snapshot from garbage collection. A slower node is
+/// skipped.
+const RENEW_PATIENCE: Duration = Duration::from_secs(3);
+
+/// Who takes a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trigger {
+    /// An operator, with `flaredb backup`.
+    Command {
+        /// Whether the backup is not throttled while SQL clients are busy.
+        full_speed: bool,
+    },
+    /// The cluster's schedule.
+    Schedule,
+}
+
+struct BackupJob<'a> {
+    nodes: &'a Nodes,
+    storage: &'a Storage,
+    trigger: Trigger,
+    hold: BackupHold,
+    /// The id of the previous backup.
+    previous: Option<u64>,
+    /// The names of the previous backup's files, by their checksums.
+    earlier_files: BTreeMap<Vec<u8>, Option<String>>,
+    /// The number in the name of the next new file. `None` if files are named by their checksums.
+    next_file: Cell<Option<u64>>,
+    busy: Cell<bool>,
+    written: Cell<u64>,
+}
+
+/// Backs the cluster up. Returns the manifest and the bytes newly written.
+pub async fn take(nodes: &Nodes, storage: &Storage, trigger: Trigger) -> anyhow::Result<(Manifest, u64)> {
+    let needed = Feature::LogicalReplication.since();
+    let has_names = nodes.cluster_version().await? >= needed;
+    ensure!(has_names || !storage.is_encrypted(), "an encrypted backup needs cluster version {needed}: upgrade first");
+    storage.check_cluster(nodes.cluster).await?;
+    let previous = previous_backup(nodes, storage).await?;
+    let borders = borders(nodes, previous.as_ref()).await?;
+    let earlier_files = previous.iter().flat_map(Manifest::all_files);
+    let log_end = storage.log_end().await?;
+    let begun = nodes.call(None, async |node| service(node).begin_backup(BeginBackupRequest {}).await).await?;
+    let hold = begun.hold.context("the node has named no snapshot")?;
+    // After an unsafe recovery with a late clock, a restore would apply the old timeline's log to this backup.
+    ensure!(hold.ts > log_end.0, "the change log in {storage} is ahead of the cluster's clock: try again later");
+    let job = BackupJob {
+        nodes,
+        storage,
+        trigger,
+        hold,
+        previous: previous.as_ref().map(|manifest| manifest.id),
+        earlier_files: earlier_files.map(|file| (file.sha256.clone(), file.name.clone())).collect(),
+        next_file: Cell::new(has_names.then_some(0)),
+        busy: Cell::new(false),
+        written: Cell::new(0),
+    };
+    let full_speed = trigger == Trigger::Command { full_speed: true };
+    let taken = tokio::select! {
+        taken = job.run(begun, &borders) => taken,
+        never = job.keep_hold() => match never {},
+        never = job.watch_clients(), if !full_speed => match never {},
+    };
+    // Ignore a failure: the snapshot's protection from garbage collection expires by itself.
+    let _ = timeout(RENEW_PATIENCE, nodes.call(None, async |node| service(node).end_backup(hold).await)).await;
+    Ok((taken?, job.written.get()))
+}
+
+/// Returns the newest backup in the location, if it is of this cluster and its manifest is intact. Fails if it has
+/// another key, because all files of a location share one.
+async fn previous_backup(nodes: &Nodes, storage: &Storage) -> anyhow::Result<Option<Manifest>> {
+    let Some(id) = storage.ids().await?.pop() else { return Ok(None) };
+    match storage.manifest(id).await {
+        Err(error) if error.is::<KeyMismatch>() => Err(error),
+        manifest => Ok(manifest.ok().filter(|manifest| manifest.cluster == nodes.cluster)),
+    }
+}
+
+/// Returns the keys at which to divide the backup into files. They are the same as in the `previous` backup, if there
+/// is one, and otherwise the region boundaries.
+async fn borders(nodes: &Nodes, previous: Option<&Manifest>) -> anyhow::Result<BTreeSet<Bytes>> {
+    if let Some(previous) = previous {
+        return Ok(previous.files.iter().map(|file| file.start.clone().into()).collect());
+    }
+    let mut borders = BTreeSet::<Bytes>::new();
+    loop {
+        let (known, page) = (borders.len(), nodes.regions(borders.last().map_or(&[], |last| last), 0).await?);
+        borders.extend(
+            page.into_iter().filter_map(|status| Some(proto::Region::try_from(status.region?).ok()?.range.start)),
+        );
+        if borders.len() == known {
+            return Ok(borders);
+        }
+    }
+}
+
+impl BackupJob<'_> {
+    async fn run(&self, begun: BeginBackupResponse, borders: &BTreeSet<Bytes>) -> anyhow::Result<Manifest> {
+        let catalog = self.store(&[], begun.catalog.context("the node has sent no catalog")?).await?;
+        let pieces = Vec::from_iter(begun.ranges.into_iter().flat_map(|range| KeyRange::from(range).cut_at(borders)));
+        let progress = match self.trigger {
+            Trigger::Command { .. } => progress::bar("backing up", pieces.len(), "ranges"),
+            Trigger::Schedule => ProgressBar::hidden(),
+        };
+        let exports = stream::iter(pieces).map(|piece| self.export(piece)).buffer_unordered(WORKERS);
+        let mut files: Vec<FileEntry> = exports.inspect(|_| progress.inc(1)).try_concat().await?;
+        files.sort_by(|a, b| a.start.cmp(&b.start));
+        // Renew the snapshot's protection from garbage collection one last time. If this succeeds, the protection has
+        // never lapsed, so GC cannot have removed rows during the export.
+        self.nodes.call(None, async |node| service(node).renew_backup(self.hold).await).await?;
+        if let Some(id) = self.previous {
+            let message = "a schedule has deleted the previous backup, whose files this one shares: take it again";
+            ensure!(self.storage.ids().await?.contains(&id), message);
+        }
+        let manifest = Manifest {
+            format: FORMAT,
+            id: self.hold.ts,
+            cluster: self.nodes.cluster,
+            next_id: begun.next_id,
+            catalog,
+            files,
+            cluster_version: Some(self.nodes.cluster_version().await?).filter(|version| *version > 1),
+            scheduled: self.trigger == Trigger::Schedule,
+        };
+        self.storage.put_manifest(&manifest).await?;
+        Ok(manifest)
+    }
+
+    async fn export(&self, mut range: KeyRange) -> anyhow::Result<Vec<FileEntry>> {
+        let mut files = Vec::new();
+        while !range.start.is_empty() {
+            let (leader, began) = (self.nodes.leader_of(&range.start).await?, SystemClock.now());
+            let request = ExportRequest { ts: self.hold.ts, range: Some((&range).into()) };
+            let exported = self.nodes.call(leader, async |node| service(node).export(request.clone()).await).await?;
+            let (file, work) = (exported.file.context("the node has sent no file")?, SystemClock.now().since(began));
+            if file.rows > 0 {
+                files.push(self.store(&range.start, file).await?);
+            }
+            if self.busy.get() {
+                SystemClock.sleep(work.min(WORK_MAX) * REST_FACTOR).await;
+            }
+            range.start = exported.resume_key;
+        }
+        Ok(files)
+    }
+
+    async fn store(&self, start: &[u8], file: BackupFile) -> anyhow::Result<FileEntry> {
+        let mut entry = FileEntry::of(start, &file, None);
+        entry.name = match self.earlier_files.get(&entry.sha256) {
+            Some(name) => name.clone(),
+            None => self.next_file.get().map(|number| {
+                self.next_file.set(Some(number + 1));
+                format::file_path(self.hold.ts, number)
+            }),
+        };
+        let written = self.storage.put_file(&entry, file.content).await?;
+        self.written.update(|before| before + written);
+        Ok(entry)
+    }
+
+    /// Keeps renewing the backup snapshot's protection from garbage collection. It renews on every node, so that the
+    /// protection survives the failure of any one.
+    async fn keep_hold(&self) -> Infallible {
+        loop {
+            for mut node in self.nodes.each() {
+                // A failed renewal is harmless here. Only the last renewal has to succeed, which `run` makes just
+                // before it writes the manifest.
+                let _ = timeout(RENEW_PATIENCE, node.renew_backup(self.hold)).await;
+            }
+            SystemClock.sleep(RENEW_EVERY).await;
+        }
+    }
+
+    async fn watch_clients(&self) -> Infallible {
+        let mut before = Vec::new();
+        loop {
+            let counts = join_all(self.nodes.each().map(|mut node| async move {
+                Some(
+                    timeout(LOOK_EVERY, node.activity(ActivityRequest {}))
+                        .await
+                        .ok()?
+                        .ok()?
+                        .into_inner()
+                        .sql_statements,
+                )
+            }))
+            .await;
+            let is_busy = |(now, before): (&Option<u64>, &Option<u64>)| {
+                now.zip(*before).is_some_and(|(now, before)| now >= before + BUSY_STATEMENTS)
+            };
+            self.busy.set(counts.iter().zip(&before).any(is_busy));
+            before = counts;
+            SystemClock.sleep(LOOK_EVERY).await;
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Restores one database of a backup under a new name, into a running cluster.
+//!
+//! One node does the work in one transaction (`ddl::database::database_copy`). It asks for key ranges, and this module
+//! answers from the backup's files.
+
+use anyhow::{Context, anyhow};
+use futures::{
+    SinkExt, TryStreamExt,
+    channel::mpsc::{Sender, channel},
+};
+use platform::{channels::reason, clock::on_thread};
+use proto::{
+    KeyRange,
+    wire::{
+        Done, RestoreDatabaseRequest,
+        restore_database_request::{Names, Step},
+        restore_database_response::Step as ResponseStep,
+    },
+};
+use tonic::{Code, Status};
+
+use super::{Nodes, RestorePoint, format, nodes::service};
+
+/// The outcome of [`restore_database`].
+#[derive(Debug)]
+pub struct RestoredDatabase {
+    /// What the user should know about the new database.
+    pub warnings: Vec<String>,
+}
+
+/// Sends one message. Returns `false` if the call has ended; its responses then say why.
+async fn send(requests: &mut Sender<RestoreDatabaseRequest>, step: Step) -> bool {
+    requests.send(RestoreDatabaseRequest { step: Some(step) }).await.is_ok()
+}
+
+/// Sends the keys and values in `ranges`.
+async fn send_ranges(
+    requests: &mut Sender<RestoreDatabaseRequest>,
+    point: &RestorePoint<'_>,
+    ranges: Vec<KeyRange>,
+) -> anyhow::Result<()> {
+    let (mut runs, mut keys) = (point.runs(ranges), 0);
+    let progress = tools::progress::spinner("restoring");
+    while let Some(run) = runs.try_next().await? {
+        let file = on_thread(move || format::pack(&run)).await?;
+        keys += file.rows;
+        progress.set_message(format!("{keys} keys"));
+        if !send(requests, Step::Content(file.content)).await {
+            return Ok(());
+        }
+    }
+    send(requests, Step::End(Done {})).await;
+    Ok(())
+}
+
+fn explain(status: Status, new_name: &str) -> anyhow::Error {
+    match status.code() {
+        Code::FailedPrecondition | Code::InvalidArgument => anyhow!("{}", status.message()),
+        _ => anyhow!(
+            "the restore was interrupted: {}\nIf the database \"{new_name}\" exists, it is complete. Otherwise run the \
+             command again.",
+            reason(&status)
+        ),
+    }
+}
+
+/// Restores `database` as it was at `point`, under the name `new_name`. The new database appears complete or not at
+/// all. Fails if the backup has no such database, or if the name is taken.
+pub async fn restore_database(
+    nodes: &Nodes,
+    point: &RestorePoint<'_>,
+    database: &str,
+    new_name: &str,
+) -> anyhow::Result<RestoredDatabase> {
+    let opening = nodes.call(None, async |node| {
+        let (requests, receiver) = channel(0);
+        let response = service(node).restore_database(receiver).await;
+        response.map(|response| response.map(|responses| (requests, responses)))
+    });
+    let (mut requests, mut responses) = opening.await?;
+    send(&mut requests, Step::Names(Names { database: database.to_owned(), new_name: new_name.to_owned() })).await;
+    loop {
+        let response = responses.message().await.map_err(|status| explain(status, new_name))?;
+        match response
+            .and_then(|response| response.step)
+            .context("the node has ended the restore without an outcome")?
+        {
+            ResponseStep::Wanted(wanted) => {
+                send_ranges(&mut requests, point, wanted.ranges.into_iter().map(KeyRange::from).collect()).await?;
+            }
+            ResponseStep::Outcome(outcome) => {
+                let warning = |role: &String| {
+                    format!("the role \"{role}\" did not exist, and was created without LOGIN or other attributes")
+                };
+                return Ok(RestoredDatabase { warnings: outcome.created_roles.iter().map(warning).collect() });
+            }
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! The encryption of the files in a backup location.
+//!
+//! ```text
+//!   file := "FLAREDB" 01 ‖ key id, 8 bytes ‖ salt, 32 bytes ‖ AES-256-GCM of the content ‖ tag, 16 bytes
+//! ```
+//!
+//! Each file has its own key, which HKDF-SHA256 derives from the operator's key and a random salt. So the nonce can be
+//! constant, however many files there are. The file's path is authenticated too, so files cannot be exchanged.
+
+use std::{fs, path::Path};
+
+use anyhow::{Context, anyhow, ensure};
+use bytes::Bytes;
+use ring::{
+    aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
+    hkdf::{HKDF_SHA256, Salt},
+    hmac,
+    rand::{SecureRandom, SystemRandom},
+};
+
+const MAGIC: &[u8; 8] = b"FLAREDB\x01";
+const KEY_BYTES: usize = 32;
+const ID_BYTES: usize = 8;
+const SALT_BYTES: usize = 32;
+const HEADER_BYTES: usize = MAGIC.len() + ID_BYTES + SALT_BYTES;
+/// The number of bytes by which encryption makes a file longer.
+pub(crate) const OVERHEAD_BYTES: u64 = HEADER_BYTES as u64 + 16;
+
+/// A file was written with another key than the reader's, or only one of the two uses a key.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum KeyMismatch {
+    #[error("{0} is encrypted: name its key with --key-file")]
+    Missing(String),
+    #[error("{0} is damaged, or not encrypted although --key-file was given")]
+    Unexpected(String),
+    #[error("{0} is encrypted with another key")]
+    Different(String),
+}
+
+/// An operator's key for backups.
+#[derive(Clone)]
+pub struct EncryptionKey([u8; KEY_BYTES]);
+
+impl EncryptionKey {
+    /// Reads a file with 64 hexadecimal digits. Errors never show its content.
+    pub fn read(file: &Path) -> anyhow::Result<Self> {
+        let text = fs::read(file).with_context(|| format!("the key file {} cannot be read", file.display()))?;
+        let mut key = [0; KEY_BYTES];
+        ensure!(
+            hex::decode_to_slice(text.trim_ascii(), &mut key).is_ok(),
+            "the key file {} must hold 64 hexadecimal digits, as `openssl rand -hex 32` prints them",
+            file.display()
+        );
+        Ok(EncryptionKey(key))
+    }
+
+    /// Returns a fingerprint, by which a wrong key is told from a damaged file.
+    fn id(&self) -> Vec<u8> {
+        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), b"key id").as_ref()[..ID_BYTES].to_vec()
+    }
+
+    fn for_file(&self, salt: &[u8]) -> anyhow::Result<LessSafeKey> {
+        let (secret, purpose) = (Salt::new(HKDF_SHA256, salt).extract(&self.0), [&MAGIC[..]]);
+        let derived = secret.expand(&purpose, &AES_256_GCM).map_err(|_| anyhow!("no key can be derived"))?;
+        Ok(LessSafeKey::new(UnboundKey::from(derived)))
+    }
+}
+
+fn nonce() -> Nonce {
+    Nonce::assume_unique_for_key([0; NONCE_LEN])
+}
+
+/// Returns `content` as it is stored at `path`: encrypted if there is a key, and otherwise unchanged.
+pub(crate) fn seal(key: Option<&EncryptionKey>, path: &str, content: Bytes) -> anyhow::Result<Bytes> {
+    let Some(key) = key else { return Ok(content) };
+    let mut salt = [0; SALT_BYTES];
+    SystemRandom::new().fill(&mut salt).map_err(|_| anyhow!("the system gives no random bytes"))?;
+    let mut file = Vec::with_capacity(content.len() + OVERHEAD_BYTES as usize);
+    [&MAGIC[..], &key.id()[..], &salt[..], &content[..]].into_iter().for_each(|part| file.extend_from_slice(part));
+    let tag = key.for_file(&salt)?.seal_in_place_separate_tag(nonce(), Aad::from(path), &mut file[HEADER_BYTES..]);
+    file.extend_from_slice(tag.map_err(|_| anyhow!("{path} cannot be encrypted"))?.as_ref());
+    Ok(file.into())
+}
+
+/// Returns the content of the file at `path`. Fails if it is damaged, or with a [`KeyMismatch`].
+pub(crate) fn open(key: Option<&EncryptionKey>, path: &str, file: Bytes) -> anyhow::Result<Bytes> {
+    let key = match (key, file.starts_with(MAGIC)) {
+        (None, false) => return Ok(file),
+        (None, true) => return Err(KeyMismatch::Missing(path.to_owned()).into()),
+        (Some(_), false) => return Err(KeyMismatch::Unexpected(path.to_owned()).into()),
+        (Some(key), true) => key,
+    };
+    let damaged = || anyhow!("{path} is damaged: it cannot be decrypted");
+    let (header, sealed) = file.split_at_checked(HEADER_BYTES).ok_or_else(damaged)?;
+    let (id, salt) = header[MAGIC.len()..].split_at(ID_BYTES);
+    if id != key.id().as_slice() {
+        return Err(KeyMismatch::Different(path.to_owned()).into());
+    }
+    let mut content = sealed.to_vec();
+    let length =
+        key.for_file(salt)?.open_in_place(nonce(), Aad::from(path), &mut content).map_err(|_| damaged())?.len();
+    content.truncate(length);
+    Ok(content.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_right_key_opens_an_unchanged_file_at_its_own_path() {
+        let (key, other) = (EncryptionKey([1; KEY_BYTES]), EncryptionKey([2; KEY_BYTES]));
+        let content = Bytes::from_static(b"a secret row");
+        let file = seal(Some(&key), "a", content.clone()).unwrap();
+        assert_eq!(file.len() as u64, content.len() as u64 + OVERHEAD_BYTES);
+        assert_ne!(file, seal(Some(&key), "a", content.clone()).unwrap());
+        assert_eq!(open(Some(&key), "a", file.clone()).unwrap(), content);
+        assert!(open(Some(&key), "b", file.clone()).is_err());
+        for (key, file) in [(Some(&other), &file), (None, &file), (Some(&key), &content)] {
+            assert!(open(key, "a", file.clone()).unwrap_err().is::<KeyMismatch>());
+        }
+        for at in 0..file.len() {
+            let mut changed = file.to_vec();
+            changed[at] ^= 1;
+            assert!(open(Some(&key), "a", changed.into()).is_err());
+            assert!(open(Some(&key), "a", file.slice(..at)).is_err());
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! The file formats of a backup location. This module does no I/O.
+//!
+//! ```text
+//!   manifests/ID.json            { "sha256": of the compact JSON of "manifest", "manifest": Manifest }
+//!   files/ID-N.zst               one Zstandard frame with one sorted run (kv/src/sorted_run.rs); backup ID wrote it
+//!   files/SHA256.zst             the same below cluster version 3, named by its checksum
+//!   log/SINCE-UNTIL.json         a Segment of the change log, framed like a Manifest
+//!   changes/SINCE-TERM-N.zst     one Zstandard frame with length-delimited LoggedChange messages (backup.proto)
+//!   schedule.json                a Reservation, framed like a Manifest
+//! ```
+//!
+//! Timestamps in names have 20 digits. With a key, each of these files is encrypted as a whole (`encryption.rs`).
+
+use std::{
+    io::Read,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use anyhow::{Context, anyhow, ensure};
+use bytes::Bytes;
+use kv::SortedRun;
+use prost::Message;
+use proto::{
+    Timestamp,
+    wire::{BackupFile, LoggedChange},
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use sha2::{Digest, Sha256};
+
+use super::timeline::Span;
+
+/// The folder of the backups' manifests.
+pub(crate) const MANIFESTS: &str = "manifests";
+/// The folder of the backups' data files.
+pub(crate) const FILES: &str = "files";
+/// The folder of the manifests of the change log's segments.
+pub(crate) const LOG: &str = "log";
+/// The folder of the change log's data files.
+pub(crate) const CHANGES: &str = "changes";
+/// The path of the [`Reservation`].
+pub(crate) const RESERVATION: &str = "schedule.json";
+
+/// The version of the backup format, which covers the manifest and the data files.
+pub const FORMAT: u32 = 1;
+/// The Zstandard compression level. It is the fastest standard one, because a backup competes with SQL clients for CPU.
+const LEVEL: i32 = 1;
+/// The size limit of a decompressed backup file, in bytes. Files of table rows have only about 16 MiB, but the whole
+/// catalog has to fit into a single file.
+const RUN_BYTES_MAX: u64 = 256 << 20;
+
+/// Describes one backup and lists all its files. A restore needs no earlier manifest.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// The format version, [`FORMAT`].
+    pub format: u32,
+    /// The backup's id, which is the timestamp of its snapshot.
+    pub id: u64,
+    /// The id of the cluster that was backed up.
+    pub cluster: u64,
+    /// A value above all ids that PD had allocated at the time of the backup. A restore advances PD's id allocator past
+    /// it.
+    pub next_id: u64,
+    /// The file with the system tables.
+    pub catalog: FileEntry,
+    /// The files with table rows and index entries, in key order.
+    pub files: Vec<FileEntry>,
+    /// The cluster version at the time of the backup, which says what storage formats the files may use. It is omitted
+    /// for version 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_version: Option<u32>,
+    /// Whether a schedule has taken the backup, and so deletes it after its retention.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub scheduled: bool,
+}
+
+/// The manifest of a segment of the change log. Its files hold all changes after `since`, up to and including `until`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Segment {
+    pub format: u32,
+    pub cluster: u64,
+    pub since: u64,
+    pub until: u64,
+    /// A value above all ids that PD had allocated at `until`.
+    pub next_id: u64,
+    pub cluster_version: u32,
+    /// The files with the changes, which are in any order and may repeat.
+    pub files: Vec<FileEntry>,
+}
+
+/// Marks a location as that of one cluster's schedule.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Reservation {
+    pub format: u32,
+    pub cluster: u64,
+}
+
+/// A manifest's entry for one data file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileEntry {
+    /// The start of the key range that the file covers. It may lie before the file's first key.
+    #[serde(with = "hex_text")]
+    pub start: Vec<u8>,
+    /// The number of keys in the file.
+    pub rows: u64,
+    /// The uncompressed size, in bytes.
+    pub run_bytes: u64,
+    /// The compressed size, in bytes.
+    pub bytes: u64,
+    /// The SHA-256 of the compressed file.
+    #[serde(with = "hex_text")]
+    pub sha256: Vec<u8>,
+    /// The file's path, unless it is named by its checksum. Unlike a checksum, such a name tells nothing about an
+    /// encrypted file, and is not used again after the file's deletion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+}
+
+mod hex_text {
+    use serde::{Deserialize, Deserializer, Serializer, de::Error};
+
+    pub fn serialize<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(&hex::encode(bytes))
+    }
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
+        hex::decode(String::deserialize(from)?).map_err(D::Error::custom)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct ChecksummedManifest<M> {
+    sha256: String,
+    manifest: M,
+}
+
+impl Manifest {
+    /// Returns all files of the backup: first the one with the catalog, then those with rows and index entries.
+    pub fn all_files(&self) -> impl Iterator<Item = &FileEntry> {
+        std::iter::once(&self.catalog).chain(&self.files)
+    }
+}
+
+fn checksum(manifest: &impl Serialize) -> anyhow::Result<String> {
+    Ok(hex::encode(Sha256::digest(serde_json::to_vec(manifest)?)))
+}
+
+/// Encodes a manifest as JSON, with its checksum.
+pub(crate) fn encode(manifest: &impl Serialize) -> anyhow::Result<Vec<u8>> {
+    Ok(serde_json::to_vec_pretty(&ChecksummedManifest { sha256: checksum(manifest)?, manifest })?)
+}
+
+/// Decodes a manifest file. Fails on an unknown format or a wrong checksum.
+pub(crate) fn decode<M: Serialize + DeserializeOwned>(bytes: &[u8]) -> anyhow::Result<M> {
+    let sealed: ChecksummedManifest<serde_json::Value> =
+        serde_json::from_slice(bytes).context("the manifest is damaged")?;
+    let format = &sealed.manifest["format"];
+    ensure!(*format == FORMAT, "the manifest has format {format}, and this build reads format {FORMAT}");
+    let (version, latest) = (sealed.manifest["cluster_version"].as_u64().unwrap_or(1), proto::version::LATEST);
+    ensure!(
+        version <= u64::from(latest),
+        "the backup has cluster version {version}, and this build reads up to {latest}"
+    );
+    let manifest: M = serde_json::from_value(sealed.manifest).context("the manifest is damaged")?;
+    ensure!(checksum(&manifest)? == sealed.sha256, "the manifest is damaged: its checksum is wrong");
+    Ok(manifest)
+}
+
+/// Returns the path of the manifest of the backup `id`.
+pub(crate) fn manifest_path(id: u64) -> String {
+    format!("{MANIFESTS}/{id:020}.json")
+}
+
+/// Returns the id of the backup whose manifest has this path.
+pub(crate) fn manifest_id(path: &str) -> Option<u64> {
+    path.split_once('/')?.1.strip_suffix(".json")?.parse().ok()
+}
+
+/// Returns the path of a new data file of the backup `id`.
+pub(crate) fn file_path(id: u64, number: u64) -> String {
+    format!("{FILES}/{id:020}-{number}.zst")
+}
+
+/// Returns the path of the manifest of a segment.
+pub(crate) fn segment_path(span: Span) -> String {
+    format!("{LOG}/{:020}-{:020}.json", span.since.0, span.until.0)
+}
+
+/// Returns the span of the segment whose manifest has this path.
+pub(crate) fn segment_span(path: &str) -> Option<Span> {
+    let until = path.split_once('-')?.1.strip_suffix(".json")?.parse().ok()?;
+    Some(Span { since: origin(path)?, until: Timestamp(until) })
+}
+
+/// Returns the path of a data file of the segment that the term `term` begins after `since`.
+pub(crate) fn changes_path(since: Timestamp, term: u64, number: usize) -> String {
+    format!("{CHANGES}/{:020}-{term:020}-{number}.zst", since.0)
+}
+
+/// Returns the timestamp in the name of a data file: the id of the backup that wrote it, or its segment's start.
+pub(crate) fn origin(path: &str) -> Option<Timestamp> {
+    path.split_once('/')?.1.split_once('-')?.0.parse().ok().map(Timestamp)
+}
+
+/// Formats a timestamp as a time in UTC with milliseconds, which `--to-time` reads. The logical part is cut off.
+pub fn time_text(ts: Timestamp) -> String {
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ts.physical_ms())).to_string()
+}
+
+/// Returns the first timestamp from `ts` on that [`time_text`] shows exactly.
+pub fn rounded_up(ts: Timestamp) -> Timestamp {
+    Timestamp::new(ts.prev().physical_ms() + 1, 0)
+}
+
+impl FileEntry {
+    /// Creates the entry for a file whose range starts at `start`. `name` is [`FileEntry::name`].
+    pub fn of(start: &[u8], file: &BackupFile, name: Option<String>) -> FileEntry {
+        let (bytes, sha256) = (file.content.len() as u64, Sha256::digest(&file.content).to_vec());
+        FileEntry { start: start.to_vec(), rows: file.rows, run_bytes: file.run_bytes, bytes, sha256, name }
+    }
+
+    /// The file's path, relative to the backup location.
+    pub fn path(&self) -> String {
+        self.name.clone().unwrap_or_else(|| format!("{FILES}/{}.zst", hex::encode(&self.sha256)))
+    }
+
+    /// Returns whether `content` has this entry's checksum.
+    pub fn matches(&self, content: &[u8]) -> bool {
+        Sha256::digest(content)[..] == self.sha256
+    }
+}
+
+/// Compresses the content of a data file, which holds `rows` rows or changes.
+pub(crate) fn compress(content: &[u8], rows: u64) -> std::io::Result<BackupFile> {
+    let mut compressor = zstd::bulk::Compressor::new(LEVEL)?;
+    // Zstandard's checksum also protects the transfer between a node and the backup command.
+    compressor.include_checksum(true)?;
+    Ok(BackupFile { content: compressor.compress(content)?.into(), rows, run_bytes: content.len() as u64 })
+}
+
+fn decompress(file: &[u8]) -> anyhow::Result<Bytes> {
+    let mut content = Vec::new();
+    zstd::Decoder::with_buffer(file)?.take(RUN_BYTES_MAX).read_to_end(&mut content)?;
+    ensure!((content.len() as u64) < RUN_BYTES_MAX, "a file of the backup is too large");
+    Ok(content.into())
+}
+
+/// Compresses a sorted run into a backup file.
+pub fn pack(run: &SortedRun) -> std::io::Result<BackupFile> {
+    compress(run.bytes(), run.rows().count() as u64)
+}
+
+/// Decompresses and parses a backup file.
+pub fn unpack(content: &[u8]) -> anyhow::Result<SortedRun> {
+    SortedRun::parse(decompress(content)?).map_err(|reason| anyhow!(reason))
+}
+
+/// Decompresses and parses a data file of the change log.
+pub(crate) fn unpack_changes(content: &[u8]) -> anyhow::Result<Vec<LoggedChange>> {
+    let (mut rest, mut changes) = (decompress(content)?, Vec::new());
+    while !rest.is_empty() {
+        changes.push(LoggedChange::decode_length_delimited(&mut rest)?);
+    }
+    Ok(changes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_give_their_timestamps_back() {
+        let span = Span { since: Timestamp(7), until: Timestamp(u64::MAX) };
+        assert_eq!((manifest_id(&manifest_path(7)), segment_span(&segment_path(span))), (Some(7), Some(span)));
+        let paths = [file_path(7, 1), changes_path(span.since, 9, 1), "files/0123.zst".to_owned()];
+        assert_eq!(paths.map(|path| origin(&path)), [Some(span.since), Some(span.since), None]);
+        assert_eq!(time_text(rounded_up(Timestamp::new(1_000, 1))), "1970-01-01T00:00:01.001Z");
+    }
+
+    #[test]
+    fn damage_and_newer_formats_are_noticed() {
+        let mut rows = kv::SortedRunBuilder::default();
+        rows.push(b"key", b"value");
+        let run = rows.sort().unwrap();
+        let file = pack(&run).unwrap();
+        assert_eq!(unpack(&file.content).unwrap(), run);
+        assert!(unpack(&file.content[..file.content.len() - 1]).is_err());
+
+        let entry = FileEntry::of(b"k", &file, Some(file_path(7, 0)));
+        let manifest = Manifest {
+            cluster_version: Some(2),
+            format: FORMAT,
+            id: 7,
+            cluster: u64::MAX,
+            next_id: 9,
+            catalog: entry.clone(),
+            files: vec![entry],
+            scheduled: true,
+        };
+        let text = String::from_utf8(encode(&manifest).unwrap()).unwrap();
+        assert_eq!(decode::<Manifest>(text.as_bytes()).unwrap(), manifest);
+        let refusal = |from, to| decode::<Manifest>(text.replace(from, to).as_bytes()).unwrap_err().to_string();
+        assert!(refusal("\"next_id\": 9", "\"next_id\": 8").contains("checksum"));
+        assert!(refusal("\"format\": 1", "\"format\": 2").contains("format 2"));
+    }
+}

@@ -1,0 +1,38 @@
+//! Backup and restore, as run by the command line or by the node that has the cluster's schedule. The nodes export and
+//! ingest sorted runs of keys (`crate::cluster`). This module moves them between the nodes and the backup storage.
+//!
+//! ```text
+//!   nodes ── Export ──► take ──► storage: DIR, s3://, gs://, az:// ──► restore ── RestoreRows ──► nodes of a new cluster
+//! ```
+//!
+//! Only the machine that runs the command needs access to the storage. When a node dies, the command repeats the call
+//! on another node. The manifest is written last, so an interrupted backup is never listed or restored.
+//!
+//! Backups in one location share files. A backup splits its key ranges where the previous one did, and stores only the
+//! files that have changed.
+//!
+//! A schedule also stores the change log ([`Scheduler`]). A restore applies it to a backup's rows on their way to the
+//! nodes ([`RestorePoint`]).
+
+pub mod cluster;
+mod create;
+pub mod database;
+mod encryption;
+pub mod format;
+mod log_writer;
+mod net_changes;
+mod nodes;
+pub mod restore;
+mod restore_point;
+mod retention;
+mod scheduler;
+mod storage;
+mod timeline;
+
+pub use self::create::{Trigger, take};
+pub use self::encryption::EncryptionKey;
+pub use self::nodes::Nodes;
+pub use self::restore::restore;
+pub use self::restore_point::{RestorePlan, RestorePoint};
+pub use self::scheduler::{Scheduler, prepare_location};
+pub use self::storage::Storage;

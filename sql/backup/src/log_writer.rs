@@ -1,0 +1,109 @@
+//! Writes the change log to a backup location, one segment after another.
+//!
+//! A segment is a fact about the cluster's history, and no file of it is ever overwritten. So a node that has lost the
+//! schedule without noticing can only add a segment that overlaps others, which does no harm.
+
+use gateway::Gateway;
+use platform::clock::on_thread;
+use prost::Message;
+use proto::{Timestamp, wire::LoggedChange};
+
+use super::{
+    Storage,
+    format::{self, FORMAT, FileEntry, Segment},
+};
+use crate::cluster::{BackupTerm, ChangeLog};
+
+/// Changes are stored as a file once they have this many uncompressed bytes.
+const FILE_BYTES: usize = 8 << 20;
+
+/// The changes of the segment that is being written.
+struct OpenSegment<'a> {
+    storage: &'a Storage,
+    term: u64,
+    since: Timestamp,
+    files: Vec<FileEntry>,
+    /// The encoded changes that are in no file yet.
+    buffer: Vec<u8>,
+    buffered_changes: u64,
+}
+
+impl OpenSegment<'_> {
+    async fn append(&mut self, changes: Vec<LoggedChange>) -> anyhow::Result<()> {
+        // Store first, so that the buffer stays bounded while the location fails.
+        if self.buffer.len() >= FILE_BYTES {
+            self.store_buffer().await?;
+        }
+        for change in &changes {
+            change.encode_length_delimited(&mut self.buffer)?;
+        }
+        self.buffered_changes += changes.len() as u64;
+        Ok(())
+    }
+
+    /// Stores the buffered changes as a file. They stay in the buffer if that fails.
+    async fn store_buffer(&mut self) -> anyhow::Result<()> {
+        if self.buffer.is_empty() {
+            return Ok(());
+        }
+        let (buffer, count) = (self.buffer.clone(), self.buffered_changes);
+        let file = on_thread(move || format::compress(&buffer, count)).await?;
+        let name = format::changes_path(self.since, self.term, self.files.len());
+        let entry = FileEntry::of(&[], &file, Some(name));
+        self.storage.put(&entry.path(), file.content).await?;
+        self.files.push(entry);
+        (self.buffer, self.buffered_changes) = (Vec::new(), 0);
+        Ok(())
+    }
+}
+
+/// The change log of one term. After an error, each method may be called again.
+pub(crate) struct LogWriter<'a> {
+    gateway: &'a Gateway,
+    term: &'a BackupTerm,
+    cluster: u64,
+    source: ChangeLog,
+    segment: OpenSegment<'a>,
+}
+
+impl<'a> LogWriter<'a> {
+    /// Continues the log of the cluster `cluster` after `since`.
+    pub(crate) async fn open(
+        (gateway, term): (&'a Gateway, &'a BackupTerm),
+        (storage, cluster): (&'a Storage, u64),
+        since: Timestamp,
+    ) -> anyhow::Result<Self> {
+        let source = ChangeLog::open(gateway.config().client.clone(), since).await?;
+        let (files, buffer) = (Vec::new(), Vec::new());
+        let segment = OpenSegment { storage, term: term.number(), since, files, buffer, buffered_changes: 0 };
+        Ok(LogWriter { gateway, term, cluster, source, segment })
+    }
+
+    /// Reads the changes up to now, and ends the segment if it is as long as the schedule's log interval.
+    pub(crate) async fn step(&mut self) -> anyhow::Result<()> {
+        let segment = &mut self.segment;
+        self.source.step(async |changes| segment.append(changes).await).await?;
+        let length_ms = self.source.position().physical_ms().saturating_sub(self.segment.since.physical_ms());
+        if length_ms >= self.term.schedule().log_interval_ms { self.end_segment().await } else { Ok(()) }
+    }
+
+    async fn end_segment(&mut self) -> anyhow::Result<()> {
+        self.segment.store_buffer().await?;
+        let (since, until, pd) = (self.segment.since, self.source.position(), &self.gateway.config().pd);
+        // The feed does not notice that a dropped table was deleted. This call does, before the manifest is written.
+        self.term.keep_changes(since).await?;
+        let manifest = Segment {
+            format: FORMAT,
+            cluster: self.cluster,
+            since: since.0,
+            until: until.0,
+            next_id: pd.alloc_ids(1).await?,
+            cluster_version: pd.cluster_version().await?.active,
+            files: self.segment.files.clone(),
+        };
+        self.segment.storage.put_segment(&manifest).await?;
+        self.term.update(|state| (state.logged_until, state.log_error) = (until.0, String::new())).await?;
+        (self.segment.since, self.segment.files) = (until, Vec::new());
+        Ok(())
+    }
+}

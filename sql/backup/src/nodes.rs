@@ -1,0 +1,142 @@
+//! Sends the gRPC calls of backup and restore to a cluster's nodes. A call goes to the region's leader first, and is
+//! retried on another node if it fails.
+
+use std::{
+    sync::atomic::{AtomicU32, Ordering},
+    time::Duration,
+};
+
+use anyhow::bail;
+use bytes::Bytes;
+use kv::{Clock, MonotonicClock};
+use platform::{
+    MESSAGE_BYTES_MAX,
+    channels::{Channels, reason},
+    clock::SystemClock,
+    stubs::{admin_client::AdminClient, backup_client::BackupClient},
+};
+use proto::{
+    KeyRange,
+    wire::{
+        BackupSchedule, BackupScheduleState, ClusterStatusResponse, GetBackupScheduleRequest, RegionStatus,
+        ScanRegionsRequest, SetBackupScheduleRequest, StoreState,
+    },
+};
+use tonic::{Code, Response, Status, transport::Channel};
+
+/// How long a failed call is retried. This is long enough for an election or a node restart, but ends before the
+/// backup's snapshot loses its protection from garbage collection.
+const PATIENCE: Duration = Duration::from_secs(90);
+/// The pause before a failed call to a node is retried.
+const PAUSE: Duration = Duration::from_millis(200);
+
+struct Node {
+    /// The node's store id, or 0 for the node given by `--endpoint`.
+    store: u64,
+    channel: Channel,
+    /// The number of calls to this node that have failed since its last successful one.
+    failures: AtomicU32,
+}
+
+/// Connections to all nodes.
+pub struct Nodes {
+    /// The cluster's id.
+    pub(crate) cluster: u64,
+    all: Vec<Node>,
+}
+
+pub(crate) fn service(channel: Channel) -> BackupClient<Channel> {
+    BackupClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+impl Nodes {
+    /// Builds the list of nodes to call: `endpoint` itself, plus every store in the cluster `status`. Keeping
+    /// `endpoint` in the list lets the command work even if it cannot reach the stores' own addresses.
+    pub fn new(channels: &Channels, endpoint: &str, status: &ClusterStatusResponse) -> anyhow::Result<Nodes> {
+        let stores = status
+            .stores
+            .iter()
+            .filter_map(|status| status.store.as_ref())
+            .filter(|store| store.state() != StoreState::Removed);
+        let addresses = [(0, endpoint)].into_iter().chain(stores.map(|store| (store.id, store.address.as_str())));
+        let node = |(store, address): (u64, &str)| {
+            Ok(Node { store, channel: channels.to(&address.into())?, failures: AtomicU32::new(0) })
+        };
+        Ok(Nodes { cluster: status.cluster_id, all: addresses.map(node).collect::<anyhow::Result<_>>()? })
+    }
+
+    /// Replaces the cluster's backup schedule, or removes it.
+    pub async fn set_schedule(&self, schedule: Option<BackupSchedule>) -> anyhow::Result<()> {
+        let request = SetBackupScheduleRequest { schedule };
+        self.call(None, async |node| service(node).set_backup_schedule(request.clone()).await).await.map(drop)
+    }
+
+    /// Returns the cluster's backup schedule with its progress, if it has one.
+    pub async fn schedule(&self) -> anyhow::Result<Option<BackupScheduleState>> {
+        let request = GetBackupScheduleRequest {};
+        Ok(self.call(None, async |node| service(node).get_backup_schedule(request).await).await?.state)
+    }
+
+    /// Asks PD for the active cluster version.
+    pub async fn cluster_version(&self) -> anyhow::Result<u32> {
+        let request = proto::wire::ClusterStatusRequest {};
+        let status = self.call(None, async |node| AdminClient::new(node).cluster_status(request).await).await?;
+        Ok(proto::wire::ClusterVersion::or_first(status.version).active)
+    }
+
+    /// Returns a Backup client for every node. The node that the user named as the endpoint may appear twice.
+    pub(crate) fn each(&self) -> impl Iterator<Item = BackupClient<Channel>> {
+        self.all.iter().map(|node| service(node.channel.clone()))
+    }
+
+    /// Retries `call` until a node succeeds or fails permanently. Each attempt goes to the node with the fewest recent
+    /// failures. On a tie, the node with the store id `near` is preferred.
+    pub(crate) async fn call<T>(
+        &self,
+        near: Option<u64>,
+        call: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
+    ) -> anyhow::Result<T> {
+        let deadline = SystemClock.now() + PATIENCE;
+        loop {
+            let best =
+                self.all.iter().min_by_key(|node| (node.failures.load(Ordering::Relaxed), Some(node.store) != near));
+            let node = best.expect("the endpoint is there");
+            let status = match tokio::time::timeout(PATIENCE, call(node.channel.clone())).await {
+                Ok(Ok(response)) => {
+                    node.failures.store(0, Ordering::Relaxed);
+                    return Ok(response.into_inner());
+                }
+                Ok(Err(status)) => status,
+                Err(_) => Status::deadline_exceeded("no answer"),
+            };
+            if [
+                Code::FailedPrecondition,
+                Code::InvalidArgument,
+                Code::PermissionDenied,
+                Code::Unimplemented,
+                Code::OutOfRange,
+            ]
+            .contains(&status.code())
+            {
+                bail!("{}", status.message());
+            }
+            if SystemClock.now() >= deadline {
+                bail!("the cluster has not served for {} s: {}", PATIENCE.as_secs(), reason(&status));
+            }
+            node.failures.fetch_add(1, Ordering::Relaxed);
+            SystemClock.sleep(PAUSE).await;
+        }
+    }
+
+    /// Returns up to `limit` regions from `start` on, as PD knows them. A `limit` of 0 returns as many as fit one
+    /// response.
+    pub(crate) async fn regions(&self, start: &[u8], limit: u32) -> anyhow::Result<Vec<RegionStatus>> {
+        let request = ScanRegionsRequest { range: Some((&KeyRange::new(start.to_vec(), Bytes::new())).into()), limit };
+        Ok(self.call(None, async |node| AdminClient::new(node).list_regions(request.clone()).await).await?.regions)
+    }
+
+    /// The store that leads the region of a key.
+    pub(crate) async fn leader_of(&self, key: &[u8]) -> anyhow::Result<Option<u64>> {
+        Ok(self.regions(key, 1).await?.first().and_then(|region| region.leader).map(|leader| leader.store_id))
+    }
+}

@@ -1,0 +1,64 @@
+//! Restores a whole cluster.
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use kv::SortedRun;
+use platform::clock::on_thread;
+use proto::wire::{BeginRestoreRequest, RestoreRequest};
+use tools::progress;
+
+use super::{
+    Nodes, RestorePoint,
+    format::{
+        FileEntry, {self},
+    },
+    nodes::service,
+};
+
+/// The number of runs that are loaded concurrently.
+const WORKERS: usize = 2;
+/// A restore starts a new region after about this many uncompressed bytes: two thirds of the default split size.
+const REGION_BYTES: u64 = 64 << 20;
+/// The maximum number of split keys in one request.
+const BORDERS_AT_ONCE: usize = 64;
+
+/// Restores `point` into a new cluster, or resumes doing so. Returns `false` if it was already restored there.
+pub async fn restore(nodes: &Nodes, point: &RestorePoint<'_>) -> anyhow::Result<bool> {
+    let ts = point.plan().ts.0;
+    let request = async |run: SortedRun| {
+        anyhow::Ok(RestoreRequest { ts, content: on_thread(move || format::pack(&run)).await?.content })
+    };
+    let catalog = request(point.catalog().clone()).await?;
+    for borders in [&[][..]].into_iter().chain(borders(&point.plan().manifest.files).chunks(BORDERS_AT_ONCE)) {
+        let request = BeginRestoreRequest { ts, next_id: point.next_id(), borders: borders.to_vec() };
+        if nodes.call(None, async |node| service(node).begin_restore(request.clone()).await).await?.finished {
+            return Ok(false);
+        }
+    }
+    let progress = progress::spinner("restoring");
+    let load = async |run: SortedRun| {
+        let (leader, bytes) = (nodes.leader_of(run.first_key().unwrap_or_default()).await?, run.bytes().len());
+        let rows = request(run).await?;
+        nodes.call(leader, async |node| service(node).restore_rows(rows.clone()).await).await?;
+        progress.inc(bytes as u64);
+        progress.set_message(format!("{} MiB", progress.position() >> 20));
+        anyhow::Ok(())
+    };
+    // A node accepts a run only if it lies within one of the data ranges.
+    let runs = stream::iter(crate::cluster::data_ranges()).flat_map(|range| point.runs(vec![range]));
+    runs.map_ok(load).try_buffer_unordered(WORKERS).try_collect::<()>().await?;
+    nodes.call(None, async |node| service(node).restore_catalog(catalog.clone()).await).await?;
+    Ok(true)
+}
+
+fn borders(files: &[FileEntry]) -> Vec<Bytes> {
+    let (mut borders, mut bytes) = (Vec::new(), 0u64);
+    for file in files {
+        if bytes >= REGION_BYTES {
+            borders.push(file.start.clone().into());
+            bytes = 0;
+        }
+        bytes = bytes.saturating_add(file.run_bytes);
+    }
+    borders
+}

@@ -1,0 +1,268 @@
+//! Carries out the cluster's backup schedule. Every node runs this, and one at a time has the schedule
+//! (`crate::cluster::BackupTerm`).
+//!
+//! ```text
+//!   claim ─► open the location ─┬─► change log: a step twice a second, a segment in each log interval
+//!     ▲                         └─► backups: one in each interval and after a gap, then the retention
+//!     └──── the term ends: the schedule has changed, the location fails on this node, or the log has a gap
+//! ```
+//!
+//! An unsafe recovery ends the log like a gap. The new log begins after the last file of the old timeline, so each time
+//! has at most one past in the location.
+//!
+//! An error is stored with the schedule, where every node can show it.
+
+use std::{
+    convert::Infallible,
+    panic::AssertUnwindSafe,
+    path::Path,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use anyhow::{Context, ensure};
+use catalog::error::{SqlError, SqlState};
+use futures::FutureExt;
+use gateway::Gateway;
+use kv::Clock;
+use platform::{
+    background,
+    channels::Channels,
+    clock::{SystemClock, panic_message},
+    relay::Routes,
+    stubs::admin_client::AdminClient,
+    tls::Tls,
+};
+use proto::{
+    Timestamp,
+    wire::{BackupSchedule, ClusterStatusRequest},
+};
+use tokio::sync::watch;
+
+use super::{
+    EncryptionKey, Nodes, Storage, Trigger,
+    log_writer::LogWriter,
+    retention, take,
+    timeline::{self, Span},
+};
+use crate::cluster::{BackupTerm, ScheduleClaim};
+
+/// The interval at which a node checks who has the schedule, and whether a backup is due.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between steps of the change feed. The stores answer from memory only while the steps are short.
+const STEP_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a node waits after it has given the schedule up, so that another node gets it.
+const RESIGN_PAUSE: Duration = Duration::from_secs(3);
+/// The pause after a failed backup. It doubles from the start of this range to its end.
+const BACKUP_PAUSES: std::ops::Range<Duration> = Duration::from_secs(2)..Duration::from_secs(600);
+
+/// A node's part in scheduled backups.
+pub struct Scheduler {
+    /// The node's SQL layer. The scheduler ends when it is dropped.
+    pub gateway: Weak<Gateway>,
+    /// The address of the node's gRPC port.
+    pub address: String,
+    /// The node's certificate, with which it calls the Backup service of all nodes.
+    pub tls: Option<Arc<Tls>>,
+    /// The node's routes to the other nodes.
+    pub routes: Arc<Routes>,
+}
+
+/// Opens the location of a schedule on this node. With `create`, a missing directory is created.
+fn open_location(schedule: &BackupSchedule, create: bool) -> anyhow::Result<Storage> {
+    let key_file = Some(Path::new(&schedule.key_file)).filter(|_| !schedule.key_file.is_empty());
+    Storage::open(&schedule.location, create, key_file.map(EncryptionKey::read).transpose()?)
+}
+
+/// Checks that this node can write to the location of a new schedule, and reserves it for the cluster `cluster`. Fails
+/// if it holds files of another cluster or another key.
+pub async fn prepare_location(schedule: &BackupSchedule, cluster: u64) -> anyhow::Result<()> {
+    // The location is stored in the cluster and shown in the console.
+    let has_secrets = |url: url::Url| url.password().is_some() || url.query().is_some();
+    ensure!(
+        !url::Url::parse(&schedule.location).is_ok_and(has_secrets),
+        "the URL of a schedule may have no password and no query: give the nodes their credentials in the environment"
+    );
+    open_location(schedule, true)?.reserve_for(cluster).await
+}
+
+impl Scheduler {
+    /// Runs the scheduler on a thread of its own, until `stopping` turns true or its sender is dropped.
+    pub fn start(self, mut stopping: watch::Receiver<bool>) -> std::io::Result<()> {
+        let runtime = background::bulk_runtime(syntax::parse::THREAD_STACK_BYTES)?;
+        let thread =
+            std::thread::Builder::new().name("backups".to_owned()).stack_size(syntax::parse::THREAD_STACK_BYTES);
+        let run = move || {
+            runtime.block_on(async {
+                tokio::select! {
+                    () = self.run() => {}
+                    _ = stopping.wait_for(|stop| *stop) => {}
+                }
+            });
+        };
+        thread.spawn(run).map(drop)
+    }
+
+    async fn run(&self) {
+        // Setting a schedule raises the catalog version. Until then there is nothing to read.
+        let mut version_without_schedule = None;
+        loop {
+            SystemClock.sleep(POLL_INTERVAL).await;
+            let Some(gateway) = self.gateway.upgrade() else { return };
+            let version = Some(gateway.known_catalog().version);
+            if version == version_without_schedule {
+                continue;
+            }
+            match crate::cluster::claim_backup_schedule(&gateway).await {
+                Ok(ScheduleClaim::NoSchedule) => version_without_schedule = version,
+                Ok(ScheduleClaim::OwnedElsewhere) => {}
+                Ok(ScheduleClaim::Granted(term)) => self.serve(&gateway, &term).await,
+                Err(error) => tracing::debug!(%error, "the backup schedule was not claimed"),
+            }
+        }
+    }
+
+    /// Carries out the schedule until the term ends.
+    async fn serve(&self, gateway: &Gateway, term: &BackupTerm) {
+        tracing::info!(location = term.schedule().location, "this node carries out the backup schedule");
+        let error = tokio::select! {
+            outcome = AssertUnwindSafe(self.work(gateway, term)).catch_unwind() => match outcome {
+                Ok(Err(error)) => error,
+                Err(panic) => anyhow::anyhow!("internal error: {}", panic_message(&*panic)),
+            },
+            () = superseded(term) => return,
+        };
+        if is_gap(&error) {
+            tracing::error!(%error, "the change log has a gap: its next changes are gone");
+            // If this fails, the next term meets the same error.
+            let _ = term.record_gap().await;
+            return;
+        }
+        let message = self.describe(&error);
+        tracing::warn!(error = message, "this node gives the backup schedule up");
+        // If this fails, the node claims the schedule again or loses its lease.
+        let _ = term.update(|state| (state.owner, state.log_error) = (0, message.clone())).await;
+        SystemClock.sleep(RESIGN_PAUSE).await;
+    }
+
+    fn describe(&self, error: &anyhow::Error) -> String {
+        format!("node {}: {error:#}", self.address)
+    }
+
+    async fn work(&self, gateway: &Gateway, term: &BackupTerm) -> anyhow::Result<Infallible> {
+        let channels = Channels::with_routes(self.tls.clone(), self.routes.clone());
+        let cluster = self.nodes(&channels).await?.cluster;
+        let storage = open_location(term.schedule(), false)?.for_schedule(cluster).await?;
+        let since = match term.log_position().await? {
+            Some(position) => position,
+            None => {
+                let last_backup = Timestamp(storage.ids().await?.pop().unwrap_or(0));
+                term.begin_log(last_backup.max(storage.log_end().await?)).await?
+            }
+        };
+        let log = LogWriter::open((gateway, term), (&storage, cluster), since).await?;
+        tokio::select! {
+            error = self.write_log(term, &storage, log) => Err(error),
+            never = self.take_backups(term, &storage, &channels) => match never {},
+        }
+    }
+
+    async fn nodes(&self, channels: &Channels) -> anyhow::Result<Nodes> {
+        let mut admin = AdminClient::new(channels.to(&self.address.as_str().into())?);
+        let status = admin.cluster_status(ClusterStatusRequest {}).await.map_err(tools::remote::said)?;
+        Nodes::new(channels, &self.address, status.get_ref())
+    }
+
+    /// Writes the change log until it has a gap, or the location fails. Errors of the cluster are retried here, so that
+    /// an election does not abort a running backup.
+    async fn write_log(&self, term: &BackupTerm, storage: &Storage, mut log: LogWriter<'_>) -> anyhow::Error {
+        let interval = STEP_INTERVAL.min(Duration::from_millis(term.schedule().log_interval_ms));
+        let mut location_has_failed = false;
+        loop {
+            match log.step().await {
+                Ok(()) => location_has_failed = false,
+                Err(error) if is_gap(&error) => return error,
+                // The end of the term is no failure. `serve` notices it, and drops this future.
+                Err(_) if !term.is_current().await.unwrap_or(true) => std::future::pending().await,
+                Err(error) => {
+                    let is_of_location = !error.is::<SqlError>() && !error.is::<kv::PdError>();
+                    if is_of_location && std::mem::replace(&mut location_has_failed, true) {
+                        return error.context(format!("the change log cannot be written to {storage}"));
+                    }
+                    let message = self.describe(&error);
+                    tracing::warn!(error = message, "the change log does not advance");
+                    let _ = term.update(|state| state.log_error.clone_from(&message)).await;
+                    SystemClock.sleep(POLL_INTERVAL).await;
+                }
+            }
+            SystemClock.sleep(interval).await;
+        }
+    }
+
+    async fn take_backups(&self, term: &BackupTerm, storage: &Storage, channels: &Channels) -> Infallible {
+        let mut pause = BACKUP_PAUSES.start;
+        loop {
+            match self.take_next_backup(term, storage, channels).await {
+                Ok(()) => pause = BACKUP_PAUSES.start,
+                Err(error) => {
+                    let message = self.describe(&error);
+                    tracing::warn!(error = message, "a scheduled backup has failed");
+                    let _ = term.update(|state| state.backup_error.clone_from(&message)).await;
+                    SystemClock.sleep(pause).await;
+                    pause = BACKUP_PAUSES.end.min(pause * 2);
+                }
+            }
+        }
+    }
+
+    /// Waits until a backup is due and takes it. Before that, applies the retention and records what is restorable.
+    async fn take_next_backup(&self, term: &BackupTerm, storage: &Storage, channels: &Channels) -> anyhow::Result<()> {
+        let schedule = term.schedule();
+        let (_, now) = term.state().await?;
+        let horizon = Timestamp::new(now.physical_ms().saturating_sub(schedule.retention_ms), 0);
+        // A failed deletion is reported, but must not keep the cluster from taking backups.
+        let pruned = retention::prune(storage, horizon).await.context("old backups cannot be deleted");
+        let error = pruned.err().map(|error| self.describe(&error)).unwrap_or_default();
+        record_window(term, storage).await?;
+        let is_due = async || {
+            let (state, now) = term.state().await?;
+            let due_ms = Timestamp(state.last_backup).physical_ms().saturating_add(schedule.backup_interval_ms);
+            anyhow::Ok(state.restorable_from == 0 || now.physical_ms() >= due_ms)
+        };
+        if !error.is_empty() || !is_due().await? {
+            term.update(|state| state.backup_error.clone_from(&error)).await?;
+        }
+        while !is_due().await? {
+            SystemClock.sleep(POLL_INTERVAL).await;
+        }
+        let (manifest, written) = take(&self.nodes(channels).await?, storage, Trigger::Schedule).await?;
+        tracing::info!(backup = manifest.id, written, "a scheduled backup has finished");
+        Ok(term.update(|state| (state.last_backup, state.backup_error) = (manifest.id, String::new())).await?)
+    }
+}
+
+/// Completes when another term has begun, or the schedule was changed.
+async fn superseded(term: &BackupTerm) {
+    while term.is_current().await.unwrap_or(true) {
+        SystemClock.sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Returns whether `error` says that changes were deleted before the log had them.
+fn is_gap(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<SqlError>().is_some_and(|error| error.sqlstate == SqlState::SNAPSHOT_TOO_OLD)
+}
+
+/// Stores from which backup on the log is continuous. It is derived from the location's files, so a segment that
+/// somebody has deleted counts as a gap.
+async fn record_window(term: &BackupTerm, storage: &Storage) -> anyhow::Result<()> {
+    let position = Timestamp(term.state().await?.0.logged_until);
+    let mut segments = storage.segments().await?;
+    segments.push(Span { since: position, until: position });
+    let mut log = timeline::continuous(segments);
+    log.retain(|span| span.since <= position);
+    let start = log.pop().map_or(position, |span| span.since);
+    let first_backup = storage.ids().await?.into_iter().find(|id| *id >= start.0).unwrap_or(0);
+    let gap_since = log.last().map_or(0, |span| span.until.0);
+    Ok(term.update(|state| (state.restorable_from, state.gap_since) = (first_backup, gap_since)).await?)
+}

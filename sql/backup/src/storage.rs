@@ -1,0 +1,252 @@
+//! The storage location of backups, on top of the crate `object_store`.
+
+use std::{fmt, fs, os::unix::fs::DirBuilderExt, path::PathBuf};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, future, stream};
+use object_store::{
+    ObjectStore, ObjectStoreExt, aws::AmazonS3Builder, azure::MicrosoftAzureBuilder, gcp::GoogleCloudStorageBuilder,
+    local::LocalFileSystem, path::Path, prefix::PrefixStore,
+};
+use platform::clock::on_thread;
+use proto::Timestamp;
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{
+    encryption::{self, EncryptionKey},
+    format::{self, FORMAT, FileEntry, Manifest, RESERVATION, Reservation, Segment},
+    timeline::{self, Span},
+};
+
+/// The location that backups are stored in: a local directory, or a prefix in a cloud bucket. It is displayed as the
+/// user has named it.
+pub struct Storage {
+    store: Box<dyn ObjectStore>,
+    directory: Option<PathBuf>,
+    place: String,
+    key: Option<EncryptionKey>,
+    /// Whether a write fails unless the location has its [`Reservation`]. A schedule would otherwise go on in an empty
+    /// directory after a file system was unmounted.
+    needs_reservation: bool,
+}
+
+impl fmt::Display for Storage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.place)
+    }
+}
+
+/// Converts an error without its source chain, because the library's messages already include their causes.
+fn flat(error: object_store::Error) -> anyhow::Error {
+    anyhow!("{error}")
+}
+
+impl Storage {
+    /// Opens a backup location: `DIR`, `s3://…`, `gs://…` or `az://…`. Credentials come from the cloud provider's usual
+    /// environment variables. With `create`, a missing local directory is created. With a `key`, all files are
+    /// encrypted.
+    pub fn open(place: &str, create: bool, key: Option<EncryptionKey>) -> anyhow::Result<Storage> {
+        let storage = |store: Box<dyn ObjectStore>, directory| Storage {
+            store,
+            directory,
+            place: place.to_owned(),
+            key,
+            needs_reservation: false,
+        };
+        if !place.contains("://") {
+            if create {
+                // Restrict access, because a backup holds all rows and all password verifiers.
+                fs::DirBuilder::new()
+                    .recursive(true)
+                    .mode(0o700)
+                    .create(place)
+                    .with_context(|| format!("{place} cannot be made"))?;
+            }
+            let directory = fs::canonicalize(place).with_context(|| format!("{place} cannot be opened"))?;
+            let store = Box::new(LocalFileSystem::new_with_prefix(&directory).map_err(flat)?);
+            return Ok(storage(store, Some(directory)));
+        }
+        let url = url::Url::parse(place).with_context(|| format!("{place} is no URL"))?;
+        let bucket: Box<dyn ObjectStore> = match url.scheme() {
+            "s3" => Box::new(AmazonS3Builder::from_env().with_url(place).build().map_err(flat)?),
+            "gs" => Box::new(GoogleCloudStorageBuilder::from_env().with_url(place).build().map_err(flat)?),
+            "az" => Box::new(MicrosoftAzureBuilder::from_env().with_url(place).build().map_err(flat)?),
+            other => bail!("{other}:// is not known: name a directory, or use s3://, gs:// or az://"),
+        };
+        let store = Box::new(PrefixStore::new(bucket, Path::from_url_path(url.path())?));
+        Ok(storage(store, None))
+    }
+
+    /// Returns whether the files are encrypted.
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.key.is_some()
+    }
+
+    /// Fails if a schedule of another cluster than `cluster`, or with another key, has reserved the location.
+    pub(crate) async fn check_cluster(&self, cluster: u64) -> anyhow::Result<()> {
+        if self.size(RESERVATION).await?.is_some() {
+            let reservation: Reservation = self.get_json(RESERVATION).await?;
+            ensure!(reservation.cluster == cluster, "{self} belongs to another cluster's schedule: use a new place");
+        }
+        Ok(())
+    }
+
+    /// Reserves the location for the schedule of the cluster `cluster`. Fails if it has files of another cluster or of
+    /// another key.
+    pub(crate) async fn reserve_for(&self, cluster: u64) -> anyhow::Result<()> {
+        self.check_cluster(cluster).await?;
+        if self.size(RESERVATION).await?.is_none() {
+            for id in self.ids().await? {
+                let manifest = self.manifest(id).await?;
+                ensure!(manifest.cluster == cluster, "{self} has backups of another cluster: use a new place");
+            }
+        }
+        self.put_json(RESERVATION, &Reservation { format: FORMAT, cluster }).await
+    }
+
+    /// Returns the location for use by the schedule of the cluster `cluster`, which must have reserved it. Fails
+    /// unless it can be written, so that no node reads a backlog of changes in vain.
+    pub(crate) async fn for_schedule(self, cluster: u64) -> anyhow::Result<Storage> {
+        self.require_reservation().await?;
+        self.check_cluster(cluster).await?;
+        self.put_json(RESERVATION, &Reservation { format: FORMAT, cluster }).await?;
+        Ok(Storage { needs_reservation: true, ..self })
+    }
+
+    async fn require_reservation(&self) -> anyhow::Result<()> {
+        ensure!(
+            self.size(RESERVATION).await?.is_some(),
+            "{RESERVATION} is missing in {self}: all nodes must see the same files there"
+        );
+        Ok(())
+    }
+
+    /// Returns the paths of all files in a folder.
+    pub(crate) async fn paths(&self, folder: &str) -> anyhow::Result<Vec<String>> {
+        let files = self.store.list(Some(&folder.into()));
+        files.map_ok(|file| file.location.to_string()).try_collect().await.map_err(flat)
+    }
+
+    /// The ids of all backups, oldest first.
+    pub async fn ids(&self) -> anyhow::Result<Vec<u64>> {
+        let paths = self.paths(format::MANIFESTS).await?;
+        let mut ids = Vec::from_iter(paths.iter().filter_map(|path| format::manifest_id(path)));
+        ids.sort_unstable();
+        Ok(ids)
+    }
+
+    /// The spans of all segments of the change log, in ascending order.
+    pub(crate) async fn segments(&self) -> anyhow::Result<Vec<Span>> {
+        let paths = self.paths(format::LOG).await?;
+        let mut spans = Vec::from_iter(paths.iter().filter_map(|path| format::segment_span(path)));
+        spans.sort_unstable();
+        Ok(spans)
+    }
+
+    /// The last timestamp in the change log, or zero if there is no log.
+    pub(crate) async fn log_end(&self) -> anyhow::Result<Timestamp> {
+        Ok(self.segments().await?.iter().map(|segment| segment.until).max().unwrap_or(Timestamp::ZERO))
+    }
+
+    /// The ids of all backups, oldest first, each with the latest time to which the change log brings it forward.
+    pub async fn windows(&self) -> anyhow::Result<Vec<(u64, Option<Timestamp>)>> {
+        let (ids, log) = (self.ids().await?, timeline::continuous(self.segments().await?));
+        Ok(ids.into_iter().map(|id| (id, timeline::reach(&log, Timestamp(id)))).collect())
+    }
+
+    /// Reads the manifest of the backup `id`.
+    pub async fn manifest(&self, id: u64) -> anyhow::Result<Manifest> {
+        let path = format::manifest_path(id);
+        let manifest: Manifest = self.get_json(&path).await?;
+        ensure!(manifest.id == id, "{path} describes another backup");
+        Ok(manifest)
+    }
+
+    /// Reads the manifest of a segment of the change log.
+    pub(crate) async fn segment(&self, span: Span) -> anyhow::Result<Segment> {
+        let path = format::segment_path(span);
+        let segment: Segment = self.get_json(&path).await?;
+        ensure!((segment.since, segment.until) == (span.since.0, span.until.0), "{path} describes another segment");
+        Ok(segment)
+    }
+
+    /// A file's content, with its checksum verified.
+    pub(crate) async fn file(&self, entry: &FileEntry) -> anyhow::Result<Bytes> {
+        let content = self.get(&entry.path()).await?;
+        ensure!(entry.matches(&content), "{} is damaged: its checksum is wrong", entry.path());
+        Ok(content)
+    }
+
+    /// Stores a file of a backup unless the storage has it already. Returns the bytes written.
+    pub(crate) async fn put_file(&self, entry: &FileEntry, content: Bytes) -> anyhow::Result<u64> {
+        let path = entry.path();
+        let stored_bytes = entry.bytes + if self.is_encrypted() { encryption::OVERHEAD_BYTES } else { 0 };
+        let is_there = match self.directory {
+            // Verify a local file's checksum: nothing else protects it, and reading it costs no network traffic.
+            Some(_) => self.file(entry).await.is_ok(),
+            None => self.size(&path).await.is_ok_and(|size| size == Some(stored_bytes)),
+        };
+        if is_there { self.sync(&path).await.map(|()| 0) } else { self.put(&path, content).await.map(|()| entry.bytes) }
+    }
+
+    pub(crate) async fn put_manifest(&self, manifest: &Manifest) -> anyhow::Result<()> {
+        self.put_json(&format::manifest_path(manifest.id), manifest).await
+    }
+
+    pub(crate) async fn put_segment(&self, segment: &Segment) -> anyhow::Result<()> {
+        let span = Span { since: Timestamp(segment.since), until: Timestamp(segment.until) };
+        self.put_json(&format::segment_path(span), segment).await
+    }
+
+    async fn put_json(&self, path: &str, manifest: &impl Serialize) -> anyhow::Result<()> {
+        self.put(path, format::encode(manifest)?.into()).await
+    }
+
+    /// Stores a file durably.
+    pub(crate) async fn put(&self, path: &str, content: Bytes) -> anyhow::Result<()> {
+        if self.needs_reservation {
+            self.require_reservation().await?;
+        }
+        let file = encryption::seal(self.key.as_ref(), path, content)?;
+        self.store.put(&path.into(), file.into()).await.map_err(flat)?;
+        self.sync(path).await
+    }
+
+    /// Deletes files. Those that are already gone are no error.
+    pub(crate) async fn delete(&self, paths: Vec<String>) -> anyhow::Result<()> {
+        let paths = stream::iter(paths).map(|path| Ok(Path::from(path))).boxed();
+        let deletions = self.store.delete_stream(paths).map(|outcome| match outcome {
+            Ok(_) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(flat(error)),
+        });
+        deletions.try_for_each(|()| future::ok(())).await
+    }
+
+    /// Returns the stored size of a file in bytes, or `None` if it is missing.
+    async fn size(&self, path: &str) -> anyhow::Result<Option<u64>> {
+        match self.store.head(&path.into()).await {
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            found => Ok(Some(found.map_err(flat)?.size)),
+        }
+    }
+
+    async fn get_json<M: Serialize + DeserializeOwned>(&self, path: &str) -> anyhow::Result<M> {
+        format::decode(&self.get(path).await?).with_context(|| path.to_owned())
+    }
+
+    async fn get(&self, path: &str) -> anyhow::Result<Bytes> {
+        let file = match self.store.get(&path.into()).await {
+            Err(object_store::Error::NotFound { .. }) => bail!("{path} is missing in {self}"),
+            found => found.map_err(flat)?.bytes().await.map_err(flat)?,
+        };
+        encryption::open(self.key.as_ref(), path, file)
+    }
+
+    /// Makes a local file and its directories durable. `object_store` syncs nothing.
+    async fn sync(&self, path: &str) -> anyhow::Result<()> {
+        let Some(file) = self.directory.as_ref().map(|directory| directory.join(path)) else { return Ok(()) };
+        let synced = on_thread(move || file.ancestors().take(3).try_for_each(|path| fs::File::open(path)?.sync_all()));
+        synced.await.with_context(|| format!("{path} cannot be synced"))
+    }
+}

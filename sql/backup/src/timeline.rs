@@ -1,0 +1,105 @@
+//! Which times the backups and the change log of a location can restore. Pure logic, without I/O.
+//!
+//! Segments of the log may overlap, because a node that has lost the schedule may still finish one. Overlapping
+//! segments always agree: the logs before and after an unsafe recovery have a gap between them.
+
+use proto::Timestamp;
+
+/// The commit timestamps after `since`, up to and including `until`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Span {
+    /// The last timestamp before the span.
+    pub since: Timestamp,
+    /// The last timestamp of the span.
+    pub until: Timestamp,
+}
+
+/// The reason why the log does not reach a time.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum CoverageError {
+    /// No segment has the changes of this span, but later ones exist.
+    Gap(Span),
+    /// The log ends at this timestamp.
+    End(Timestamp),
+}
+
+/// Joins the segments that touch or overlap. The result ascends, and has gaps between its spans.
+pub(crate) fn continuous(mut segments: Vec<Span>) -> Vec<Span> {
+    segments.sort_unstable();
+    let mut joined: Vec<Span> = Vec::new();
+    for segment in segments {
+        match joined.last_mut() {
+            Some(last) if segment.since <= last.until => last.until = last.until.max(segment.until),
+            _ => joined.push(segment),
+        }
+    }
+    joined
+}
+
+/// Returns the latest time to which the backup at `backup` can be brought forward, if the log covers that backup.
+pub(crate) fn reach(continuous: &[Span], backup: Timestamp) -> Option<Timestamp> {
+    continuous.iter().find(|span| (span.since..=span.until).contains(&backup)).map(|span| span.until)
+}
+
+/// Chooses the fewest of the ascending `segments` that cover `wanted`.
+pub(crate) fn cover(segments: &[Span], wanted: Span) -> Result<Vec<Span>, CoverageError> {
+    let (mut chosen, mut reached, mut rest) = (Vec::new(), wanted.since, segments.iter().copied().peekable());
+    while reached < wanted.until {
+        let begun = std::iter::from_fn(|| rest.next_if(|segment| segment.since <= reached));
+        let Some(longest) = begun.filter(|segment| segment.until > reached).max_by_key(|segment| segment.until) else {
+            return Err(match rest.peek() {
+                Some(next) => CoverageError::Gap(Span { since: reached, until: next.since }),
+                None => CoverageError::End(reached),
+            });
+        };
+        reached = longest.until;
+        chosen.push(longest);
+    }
+    Ok(chosen)
+}
+
+/// Returns the oldest of the ascending `backups` that is needed to restore every time from `horizon` on.
+pub(crate) fn oldest_needed(backups: &[Timestamp], horizon: Timestamp) -> Option<Timestamp> {
+    backups.iter().rfind(|backup| **backup <= horizon).or(backups.first()).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::{collection::vec, prelude::*};
+
+    use super::*;
+
+    fn span(since: u64, until: u64) -> Span {
+        Span { since: Timestamp(since), until: Timestamp(until) }
+    }
+
+    #[test]
+    fn a_gap_is_named_by_its_borders() {
+        let log = [span(1, 4), span(4, 6), span(4, 7), span(9, 12)];
+        assert_eq!(cover(&log, span(2, 7)), Ok(vec![span(1, 4), span(4, 7)]));
+        assert_eq!(cover(&log, span(2, 8)), Err(CoverageError::Gap(span(7, 9))));
+        assert_eq!(cover(&log, span(10, 13)), Err(CoverageError::End(Timestamp(12))));
+    }
+
+    #[test]
+    fn the_backup_before_the_horizon_is_kept() {
+        let backups = [10, 20, 30].map(Timestamp);
+        let kept = [5, 19, 20, 99].map(|horizon| oldest_needed(&backups, Timestamp(horizon)).unwrap().0);
+        assert_eq!(kept, [10, 10, 20, 30]);
+    }
+
+    proptest! {
+        #[test]
+        fn a_listed_time_is_covered_and_no_other(parts in vec((0u64..30, 1u64..6), 0..12), from in 0u64..30, length in 1u64..9) {
+            let mut log = Vec::from_iter(parts.iter().map(|(since, length)| span(*since, since + length)));
+            log.sort_unstable();
+            let covers = |log: &[Span]| {
+                (from + 1..=from + length).all(|ts| log.iter().any(|part| part.since.0 < ts && ts <= part.until.0))
+            };
+            let chosen = cover(&log, span(from, from + length));
+            prop_assert_eq!(chosen.is_ok_and(|chosen| covers(&chosen)), covers(&log));
+            let listed = reach(&continuous(log.clone()), Timestamp(from)).is_some_and(|until| until.0 >= from + length);
+            prop_assert_eq!(listed, covers(&log));
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Exclusion constraints as the system tables and error messages show them. Pure logic, without I/O.
+
+use pg::ddl::{CreateIndex, ExpressionForm, IndexKey};
+
+use crate::{
+    CatalogSnapshot, TableDescriptor,
+    descriptor::{Exclusion, ExpressionIndex, IndexExpression},
+    indexes,
+    name::quoted,
+    oids,
+    system_table::text,
+    types::Datum,
+};
+
+/// Returns the table's exclusion constraint with this oid, and its index.
+pub(crate) fn with_oid(table: &TableDescriptor, oid: u32) -> Option<(&ExpressionIndex, &Exclusion)> {
+    table.exclusions().find(|(index, _)| oids::exclusion_constraint(index) == oid)
+}
+
+/// Returns the constraint's definition, as `pg_get_constraintdef` shows it.
+pub fn definition(snapshot: &CatalogSnapshot, table: &TableDescriptor, oid: u32, pretty: bool) -> Option<Datum> {
+    let (index, exclusion) = with_oid(table, oid)?;
+    // The operators of an extension's type are in the schema of that type.
+    let operator = |(key, name): (&IndexExpression, &String)| {
+        let base = Some(key.column_type.pg_type.below_domains().oid()).filter(|of| pg::types::is_of_extension(*of));
+        match base.and_then(pg::oids::object_of).and_then(|id| snapshot.object(id)) {
+            Some(own) if snapshot.searched().schemas().all(|schema| schema != own.schema) => {
+                format!("OPERATOR({}.{name})", quoted(&own.schema))
+            }
+            _ => name.clone(),
+        }
+    };
+    let operators = Vec::from_iter(index.keys.iter().zip(&exclusion.operators).map(operator));
+    let shown = indexes::shown(snapshot, table, index).definition;
+    let clause = pg::ddl::exclusion_definition(if pretty { &shown.pretty } else { &shown.plain }, &operators).ok()?;
+    Some(text(clause + exclusion.deferral.words()))
+}
+
+/// Returns `pg_constraint.conkey`: the `attnum` of each key that is a column, and 0 for an expression.
+pub fn column_numbers(table: &TableDescriptor, index: &ExpressionIndex) -> Datum {
+    array(index.keys.iter().map(|key| table.key_column(key).map_or(0, |at| table.columns[at].id)))
+}
+
+/// Returns `pg_constraint.conexclop` for the constraint with this oid: NULL unless it is an exclusion constraint.
+pub fn operators(table: &TableDescriptor, oid: u32) -> Datum {
+    let Some((index, exclusion)) = with_oid(table, oid) else { return Datum::Null };
+    array(index.keys.iter().zip(&exclusion.operators).map(|(key, name)| {
+        pg::exclusion::Operator::find(name, key.column_type.pg_type.oid()).map_or(0, pg::exclusion::Operator::oid)
+    }))
+}
+
+fn array(numbers: impl Iterator<Item = u32>) -> Datum {
+    text(format!("{{{}}}", Vec::from_iter(numbers.map(|number| number.to_string())).join(",")))
+}
+
+/// Returns the keys of the index with this id as the detail of a violation lists them, such as `room, tsrange(a, b)`.
+pub fn key_list(snapshot: &CatalogSnapshot, table: &TableDescriptor, id: u32) -> String {
+    let Some(index) = table.expression_indexes.iter().find(|index| index.id == id) else { return String::new() };
+    let has_expression = index.keys.iter().any(|key| table.key_column(key).is_none());
+    let deparsed =
+        has_expression.then(|| CreateIndex::parse(&indexes::shown(snapshot, table, index).definition.pretty));
+    let label = |key: IndexKey| match key.expr.form {
+        ExpressionForm::Column(_) | ExpressionForm::Call => key.expr.text,
+        _ => pg::ddl::collated_column(&key.expr.text)
+            .map_or_else(|| format!("({})", key.expr.text), |name| quoted(&name)),
+    };
+    match deparsed {
+        Some(Ok(create)) => Vec::from_iter(create.keys.into_iter().map(label)).join(", "),
+        _ => Vec::from_iter(index.keys.iter().map(|key| key.expr.as_str())).join(", "),
+    }
+}

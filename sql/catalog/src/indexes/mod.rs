@@ -1,0 +1,287 @@
+//! A common description of all kinds of indexes, for the system tables: primary keys, and plain, expression, partial
+//! and non-btree indexes. Pure logic, without I/O.
+
+pub mod exclusions;
+
+use pg::{ShownExpression, ShownIndex};
+
+use crate::{
+    CatalogSnapshot, TableDescriptor, analyzer_catalog,
+    dependency::partition_members,
+    descriptor::{
+        ExpressionIndex, IndexDescriptor, IndexExpression, annotation::AnnotationKind, expression::KeyClauses,
+    },
+    name::{RelationName, quoted},
+    oids,
+    types::ColumnType,
+};
+
+/// An index of any kind.
+pub struct Index<'a> {
+    /// The index's oid.
+    pub oid: u32,
+    /// The index's name.
+    pub name: &'a str,
+    /// The oid of the index's access method in `pg_am`.
+    pub method: u32,
+    /// True for the index of a primary key.
+    pub primary: bool,
+    /// True for a unique index.
+    pub unique: bool,
+    /// False for NULLS NOT DISTINCT.
+    pub nulls_distinct: bool,
+    /// `pg_index.indimmediate`: false if the index belongs to a deferrable constraint.
+    pub immediate: bool,
+    /// The keys, then the columns of INCLUDE.
+    pub columns: Vec<Column>,
+    /// The descriptor of an expression, partial or non-btree index.
+    pub on_expressions: Option<&'a ExpressionIndex>,
+}
+
+/// A column of an index.
+pub struct Column {
+    /// The column's name.
+    pub name: String,
+    /// The column's `attnum` in its table, or 0 for an expression.
+    pub number: u32,
+    /// The column's type.
+    pub column_type: ColumnType,
+    /// The operator class and sort order of a key column. `None` for an INCLUDE column.
+    pub key: Option<KeyClauses>,
+}
+
+impl Index<'_> {
+    pub fn method_name(&self) -> &str {
+        self.on_expressions.map_or("btree", |index| index.method())
+    }
+
+    /// Returns the `part` under which the index's table keeps annotations about it.
+    pub fn part(&self) -> u32 {
+        pg::oids::id_of(self.oid).unwrap_or(crate::annotation::WHOLE)
+    }
+
+    /// Returns the `attname` of each column of this index of `table`: its name when the index was created.
+    pub fn attribute_names<'t>(&'t self, table: &'t TableDescriptor) -> Vec<&'t str> {
+        match table.annotation(AnnotationKind::IndexColumnNames, self.part()) {
+            Some(names) => names.split(crate::annotation::NAME_SEPARATOR).collect(),
+            None => self.columns.iter().map(|column| column.name.as_str()).collect(),
+        }
+    }
+
+    /// Returns the names of the key columns.
+    pub fn key_names(&self) -> impl Iterator<Item = &String> {
+        self.columns.iter().filter(|column| column.key.is_some()).map(|column| &column.name)
+    }
+
+    /// Implements `pg_index_column_has_property` for the column `number`, counted from 1. Returns `None` for an unknown
+    /// column, and for a property that is unknown or does not apply (manual, table 9.71).
+    pub fn column_property(&self, snapshot: &CatalogSnapshot, number: i64, property: &str) -> Option<bool> {
+        let column = self.columns.get(usize::try_from(number - 1).ok()?)?;
+        let (key, of) = (column.key.as_ref(), column.column_type.pg_type.oid());
+        let class = key.and_then(|key| snapshot.class_of_stored_key(self.method_name(), of, key.class.as_ref()).ok());
+        let is_method = |names: &[&str]| names.contains(&self.method_name());
+        let is_ordered = is_method(&["btree"]);
+        Some(match property.to_ascii_lowercase().as_str() {
+            "asc" => !key?.descending && is_ordered,
+            "desc" => key?.descending && is_ordered,
+            "nulls_first" => key?.nulls_first && is_ordered,
+            "nulls_last" => !key?.nulls_first && is_ordered,
+            "orderable" => key.is_some() && is_ordered,
+            "distance_orderable" => class.is_some_and(|own| own.class.has_distance),
+            "returnable" => is_ordered,
+            "search_array" => key.map(|_| is_ordered)?,
+            "search_nulls" => key.map(|_| is_method(&["btree", "gist", "spgist", "brin"]))?,
+            _ => return None,
+        })
+    }
+
+    /// Implements `pg_index_has_property` (manual, table 9.72). Returns `None` for an unknown property.
+    pub fn property(&self, property: &str) -> Option<bool> {
+        let methods: &[&str] = match property.to_ascii_lowercase().as_str() {
+            "clusterable" => &["btree", "gist"],
+            "index_scan" => &["btree", "hash", "gist", "spgist", "hnsw", "ivfflat"],
+            "bitmap_scan" => &["btree", "hash", "gist", "spgist", "gin", "brin"],
+            "backward_scan" => &["btree", "hash"],
+            _ => return None,
+        };
+        Some(methods.contains(&self.method_name()))
+    }
+}
+
+/// Returns whether every partition below `table`, at any depth, has an index that belongs to the index `oid`.
+pub fn covers_partitions(snapshot: &CatalogSnapshot, table: &TableDescriptor, oid: u32) -> bool {
+    let partitions = table.family.children.iter().filter(|_| table.family.partitioned_by.is_some());
+    partitions.filter_map(|id| snapshot.by_id(*id)).all(|partition| {
+        let own = partition_members(snapshot, partition).into_iter().find(|member| member.above.oid == oid);
+        own.is_some_and(|member| covers_partitions(snapshot, partition, member.own.oid))
+    })
+}
+
+/// The indexes of a table.
+pub fn of(table: &TableDescriptor) -> impl Iterator<Item = Index<'_>> {
+    let primary = table.primary_key.iter().map(|name| {
+        let columns = table.key.iter().map(|at| column(table, *at, Some(KeyClauses::default())));
+        let included = table.key_included().into_iter().map(|at| column(table, at, None));
+        primary(oids::primary_index(table), name, columns.chain(included).collect())
+    });
+    primary
+        .chain(table.indexes.iter().map(|index| plain(table, index)))
+        .chain(table.expression_indexes.iter().map(|index| on_expressions(table, index)))
+}
+
+fn primary(oid: u32, name: &str, columns: Vec<Column>) -> Index<'_> {
+    let (primary, unique, nulls_distinct, immediate) = (true, true, true, true);
+    Index { oid, name, method: oids::BTREE, primary, unique, nulls_distinct, immediate, columns, on_expressions: None }
+}
+
+fn column(table: &TableDescriptor, at: usize, key: Option<KeyClauses>) -> Column {
+    let own = &table.columns[at];
+    Column { name: own.name.clone(), number: own.id, column_type: own.column_type, key }
+}
+
+fn plain<'a>(table: &TableDescriptor, index: &'a IndexDescriptor) -> Index<'a> {
+    let mut classes = table.annotations(AnnotationKind::OperatorClasses, index.id);
+    let keys = index.columns.iter().map(|key| {
+        let class = classes.next().filter(|name| !name.is_empty());
+        let class = class.and_then(|name| name.rsplit('.').next());
+        let class = class.map(|name| RelationName { schema: None, name: name.to_owned() });
+        column(table, key.at, Some(KeyClauses { class, descending: key.descending, nulls_first: key.nulls_first }))
+    });
+    let columns = keys.chain(index.included.iter().map(|at| column(table, *at, None))).collect();
+    Index {
+        primary: index.primary,
+        unique: index.unique,
+        nulls_distinct: index.nulls_distinct,
+        immediate: !index.is_deferrable(),
+        ..primary(oids::of(index.id), &index.name, columns)
+    }
+}
+
+fn on_expressions<'a>(table: &TableDescriptor, index: &'a ExpressionIndex) -> Index<'a> {
+    let key = |(key, clauses): (&IndexExpression, KeyClauses)| {
+        if let Some((at, _)) = table.visible().find(|(_, column)| quoted(&column.name) == key.expr) {
+            return column(table, at, Some(clauses));
+        }
+        let name = pg::binding::called_function(&key.expr);
+        Column {
+            name: name.unwrap_or_else(|| "expr".to_owned()),
+            number: 0,
+            column_type: key.column_type,
+            key: Some(clauses),
+        }
+    };
+    let clauses = index.clauses();
+    let included = clauses.included.iter().filter_map(|name| Some(column(table, table.position(name)?, None)));
+    let columns = index.keys.iter().zip(clauses.keys).map(key).chain(included).collect();
+    Index {
+        method: oids::access_method(index.method()),
+        primary: false,
+        unique: index.unique,
+        nulls_distinct: index.nulls_distinct,
+        on_expressions: Some(index),
+        immediate: index.exclusion.as_ref().is_none_or(|own| own.deferral == pg::ddl::Deferral::Never),
+        ..primary(oids::of(index.id), &index.name, columns)
+    }
+}
+
+/// Returns the definition of an `ExpressionIndex` (an expression index, a partial index or a non-btree index),
+/// formatted as PostgreSQL shows it.
+pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &ExpressionIndex) -> ShownIndex {
+    if index.exclusion.is_some() {
+        // The analyser has a stand-in under the name of an exclusion constraint, so deparse the index under another.
+        const NAME: &str = "index of an exclusion constraint";
+        let mut own =
+            shown(snapshot, table, &ExpressionIndex { name: NAME.to_owned(), exclusion: None, ..index.clone() });
+        for text in [&mut own.definition.plain, &mut own.definition.pretty] {
+            *text = text.replacen(&quoted(NAME), &quoted(&index.name), 1);
+        }
+        return own;
+    }
+    let schemas = snapshot.searched().lookup_order();
+    let (definition, names) = (index.statement(table), analyzer_catalog::of_table(table, snapshot).ok());
+    // Try to deparse the whole CREATE INDEX statement. That works only for btree and hash indexes; for other methods,
+    // fall through and deparse each expression separately.
+    if let Some(mut shown) = names.as_ref().and_then(|names| names.shown_index(&index.name, &definition, &schemas).ok())
+    {
+        // The rupg library does not keep an index's storage parameters.
+        let clause = with_clause(&index.clauses().parameters);
+        for text in
+            [&mut shown.definition.plain, &mut shown.definition.pretty].into_iter().filter(|_| !clause.is_empty())
+        {
+            *text = pg::ddl::with_index_parameters(text, &clause).unwrap_or_else(|_| text.clone());
+        }
+        return shown;
+    }
+    let value = |text: &String| {
+        let shown = names.as_ref().and_then(|names| names.shown_value(table.id, text, &schemas).ok());
+        shown.unwrap_or_else(|| ShownExpression {
+            plain: snapshot.without_aliases(text),
+            pretty: snapshot.without_aliases(text),
+        })
+    };
+    let is_expression = |text: &String| table.visible().all(|(_, column)| quoted(&column.name) != *text);
+    let keys =
+        Vec::from_iter(index.keys.iter().map(|key| (&key.expr, is_expression(&key.expr).then(|| value(&key.expr)))));
+    let predicate = index.predicate.as_ref().map(value);
+    let definition = snapshot.with_visible_classes(definition);
+    // Each partition's index has its own definition, so that of a partitioned table is shown with ONLY.
+    let only = if table.family.partitioned_by.is_some() { "ONLY " } else { "" };
+    let on = format!("INDEX {} ON ", quoted(&index.name));
+    let definition = definition.replacen(&on, &format!("{on}{only}"), 1);
+    let both = |form: &dyn Fn(fn(&ShownExpression) -> &str) -> String| ShownExpression {
+        plain: form(|shown| &shown.plain),
+        pretty: form(|shown| &shown.pretty),
+    };
+    let written = |form: fn(&ShownExpression) -> &str| {
+        let keys = keys.iter().map(|(_, shown)| shown.as_ref());
+        with_shown(&definition, keys, predicate.as_ref(), form).unwrap_or_else(|| definition.clone())
+    };
+    let expressions = Vec::from_iter(keys.iter().filter_map(|(_, shown)| shown.as_ref()));
+    let list =
+        |form: fn(&ShownExpression) -> &str| Vec::from_iter(expressions.iter().map(|shown| form(shown))).join(", ");
+    ShownIndex {
+        definition: both(&written),
+        columns: keys.iter().map(|(said, shown)| shown.as_ref().map_or(*said, |shown| &shown.plain).clone()).collect(),
+        expressions: (!expressions.is_empty()).then(|| both(&list)),
+        predicate,
+    }
+}
+
+/// Returns a CREATE INDEX statement in which the key expressions and the predicate are replaced by one `form` of their
+/// deparsed texts. `keys` has `None` for a plain column. Returns `None` if the statement does not parse.
+fn with_shown<'a>(
+    statement: &str,
+    keys: impl Iterator<Item = Option<&'a ShownExpression>>,
+    predicate: Option<&ShownExpression>,
+    form: fn(&ShownExpression) -> &str,
+) -> Option<String> {
+    let create = pg::ddl::CreateIndex::parse(statement).ok()?;
+    let head = match &create.predicate {
+        Some(stored) => statement.trim_end().strip_suffix(stored.as_str())?.trim_end().strip_suffix("WHERE")?,
+        None => statement,
+    };
+    let mut text = head.trim_end().to_owned();
+    let mut from = text.find(" USING ").and_then(|at| Some(at + text[at..].find('(')? + 1))?;
+    for (key, shown) in create.keys.iter().zip(keys) {
+        let stored = &key.expr.text;
+        // A column with a collation is stored as an expression in parentheses, and shown without them.
+        let (stored, shown) = match shown {
+            Some(shown) if pg::ddl::collated_column(stored).is_some() && text.contains(&format!("({stored})")) => {
+                (format!("({stored})"), shown.pretty.as_str())
+            }
+            Some(shown) => (stored.clone(), form(shown)),
+            None => continue,
+        };
+        let at = from + text[from..].find(&stored)?;
+        text.replace_range(at..at + stored.len(), shown);
+        from = at + shown.len();
+    }
+    Some(text + &predicate.map_or_else(String::new, |shown| format!(" WHERE {}", form(shown))))
+}
+
+/// Returns the WITH clause for `name=value` pairs, with a leading space. It is empty if there are none.
+pub fn with_clause(parameters: &[String]) -> String {
+    let pairs = parameters.iter().filter_map(|said| said.split_once('='));
+    let shown = Vec::from_iter(pairs.map(|(name, value)| format!("{name}={}", quoted(value).replace('"', "'"))));
+    if shown.is_empty() { String::new() } else { format!(" WITH ({})", shown.join(", ")) }
+}

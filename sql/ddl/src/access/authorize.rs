@@ -1,0 +1,232 @@
+//! Whether the user may change the objects that a statement names. Pure logic, without I/O.
+//!
+//! Privileges on tables are checked before locking, so that an unprivileged user cannot block a table, and again after
+//! locking. An unknown name passes here, and the statement itself reports it. [`super::owner::settle`] checks the
+//! CREATE privilege afterwards.
+
+use catalog::{
+    CatalogSnapshot, Entity, Table,
+    access::{Class, Securable, denied},
+    error::SqlResult,
+    name::RelationName,
+    role::acl,
+};
+use pg::{
+    DatabaseStatement, DefinitionOutcome, ObjectKind,
+    ddl::{AlterAction, AlterTable, ColumnAction, Constraint, Ddl, Truncate, TypeName},
+};
+
+use crate::{locks, table::alter_table, type_name};
+
+/// Looks up a table, an index or a sequence by name; `class` says which of these. Returns `None` if there is none.
+fn relation(
+    catalog: &CatalogSnapshot,
+    class: Class,
+    RelationName { schema, name }: &RelationName,
+) -> Option<Securable> {
+    match class {
+        Class::Index => catalog.table_of_index(schema.as_deref(), name).map(|table| Securable::index(table, name)),
+        Class::Sequence => {
+            catalog.resolve_sequence(schema.as_deref(), name).ok().map(|found| Securable::sequence(found))
+        }
+        _ => catalog.resolve(schema.as_deref(), name).ok().map(|table| Securable::table(table)),
+    }
+}
+
+/// Checks that the user owns the named table, index or sequence.
+pub fn owner(catalog: &CatalogSnapshot, class: Class, name: &RelationName) -> SqlResult<()> {
+    relation(catalog, class, name).map_or(Ok(()), |found| catalog.check_owner(&found))
+}
+
+/// Checks the privileges for a DDL statement about tables, indexes or sequences.
+pub fn statement(catalog: &CatalogSnapshot, statement: &Ddl) -> SqlResult<()> {
+    match statement {
+        Ddl::CreateTable(create) => {
+            create.parents.iter().try_for_each(|parent| owner(catalog, Class::Table, parent))?;
+            create
+                .columns
+                .iter()
+                .flat_map(|column| &column.type_name)
+                .try_for_each(|name| column_type(catalog, name))?;
+            let named =
+                |name: &RelationName| TypeName::Named { name: name.clone(), modifiers: Vec::new(), is_array: false };
+            create.of_type.iter().try_for_each(|name| column_type(catalog, &named(name)))?;
+            references(catalog, &create.constraints)
+        }
+        Ddl::CreateIndex(create) => owner(catalog, Class::Table, &create.table),
+        Ddl::Truncate(said) => truncate(catalog, said, statement),
+        Ddl::AlterTable(alter) => alter_relation(catalog, alter),
+        Ddl::AlterSequence(alter) => owner(catalog, Class::Sequence, &alter.name),
+        Ddl::CreateSequence(_) | Ddl::RebuildKeys(_) => Ok(()),
+    }
+}
+
+fn locked<'a>(catalog: &'a CatalogSnapshot, statement: &Ddl) -> impl Iterator<Item = &'a Table> + use<'a> {
+    locks::of(statement, catalog).into_iter().filter_map(|(id, _)| catalog.by_id(id))
+}
+
+/// Checks the TRUNCATE privilege on the named tables and those added by CASCADE. Their partitions and children need
+/// none.
+fn truncate(catalog: &CatalogSnapshot, truncate: &Truncate, statement: &Ddl) -> SqlResult<()> {
+    let named: Vec<&Table> = truncate.tables.iter().filter_map(|target| catalog.relation(&target.name).ok()).collect();
+    let below: Vec<u32> = named.iter().flat_map(|table| catalog.descendants(table.id)).map(|table| table.id).collect();
+    for table in named.into_iter().chain(locked(catalog, statement).filter(|table| !below.contains(&table.id))) {
+        catalog.check_columns(table, &[], acl::TRUNCATE)?;
+        let restarts = truncate.restart_identity;
+        let mut restarted =
+            catalog.sequences().filter(|known| restarts && known.owner.is_some_and(|linked| linked.table == table.id));
+        restarted.try_for_each(|sequence| catalog.check_owner(&Securable::sequence(sequence)))?;
+    }
+    Ok(())
+}
+
+/// Checks that the user owns each relation that an ALTER TABLE affects: the named one, its descendants if the change
+/// recurses, and the second table of ATTACH PARTITION, INHERIT and the like.
+fn alter_relation(catalog: &CatalogSnapshot, alter: &AlterTable) -> SqlResult<()> {
+    let Ok(found) = catalog.securable_relation(&alter.name.pair()) else { return Ok(()) };
+    catalog.check_owner(&found)?;
+    let recurses = !alter.only && alter.actions.iter().any(AlterAction::recurses);
+    let members = alter_table::table(catalog, alter).filter(|_| recurses).map(|table| catalog.descendants(table.id));
+    members.into_iter().flatten().try_for_each(|member| catalog.check_owner(&Securable::table(member)))?;
+    for action in &alter.actions {
+        references(catalog, action.constraints())?;
+        match action {
+            AlterAction::AddColumn { column, .. } => {
+                column.type_name.iter().try_for_each(|name| column_type(catalog, name))?
+            }
+            AlterAction::AlterColumn(_, ColumnAction::SetType { type_name, .. }) => column_type(catalog, type_name)?,
+            AlterAction::AttachIndex(other) => owner(catalog, Class::Index, other)?,
+            _ => action.relative().map_or(Ok(()), |other| owner(catalog, Class::Table, other))?,
+        }
+    }
+    Ok(())
+}
+
+fn column_type(catalog: &CatalogSnapshot, name: &TypeName) -> SqlResult<()> {
+    let found = type_name::resolve(name, catalog).ok().and_then(|known| catalog.securable(known.pg_type.oid()));
+    let Some(found) = found.filter(|found| found.class == Class::Type) else { return Ok(()) };
+    if matches!(name, TypeName::Named { .. }) {
+        catalog.check_schema_usage(&found)?;
+    }
+    catalog.check(&found, acl::USAGE)
+}
+
+fn references(catalog: &CatalogSnapshot, constraints: &[Constraint]) -> SqlResult<()> {
+    constraints.iter().filter_map(Constraint::foreign_key).try_for_each(|key| {
+        let Ok(parent) = catalog.relation(&key.parent) else { return Ok(()) };
+        let named: Vec<usize> = key.referenced.iter().filter_map(|name| parent.position(name)).collect();
+        catalog.check_columns(parent, if named.is_empty() { &parent.key } else { &named }, acl::REFERENCES)
+    })
+}
+
+/// Checks the privileges for a statement about a database.
+pub fn database(catalog: &CatalogSnapshot, statement: &DatabaseStatement) -> SqlResult<()> {
+    let (name, creates) = match statement {
+        DatabaseStatement::Create { .. } => (None, Some("create")),
+        DatabaseStatement::Rename { name, .. } => (Some(name), Some("rename")),
+        DatabaseStatement::Drop { name, .. }
+        | DatabaseStatement::Alter { name, .. }
+        | DatabaseStatement::RefreshVersion { name }
+        | DatabaseStatement::Comment { name, .. } => (Some(name), None),
+    };
+    if let Some(database) = name.and_then(|name| catalog.database(name).ok()) {
+        catalog.check_owner(&Securable::database(&database))?;
+    }
+    match creates.filter(|_| !catalog.roles().may_create_databases(catalog.user())) {
+        Some(verb) => Err(denied(format!("permission denied to {verb} database"))),
+        None => Ok(()),
+    }
+}
+
+/// Checks that the user may create or change the objects in `defined`, the outcome of a DDL statement. `names` is the
+/// analyser's copy of the catalog with that statement already applied. `id` is the new object's id.
+pub fn definition(
+    catalog: &CatalogSnapshot,
+    defined: &DefinitionOutcome,
+    (id, names): (u32, &pg::AnalyzerCatalog),
+) -> SqlResult<()> {
+    if catalog.is_superuser() {
+        return Ok(());
+    }
+    if let Some(made) = &defined.made {
+        if let Some(schema) = names.multirange_schema(id).filter(|schema| *schema != made.schema) {
+            catalog.check(&catalog.securable_schema(schema)?, acl::CREATE)?;
+        }
+        return parts(catalog, made, (id, names));
+    }
+    for object in defined.changed.iter().filter_map(|id| catalog.object(*id)) {
+        let holder = catalog.holder(Entity::Object(object))?;
+        catalog.check_owner(&holder.ok_or_else(|| denied(format!("must be superuser to change {}", object.name)))?)?;
+        names.object(object.id).iter().try_for_each(|now| parts(catalog, now, (object.id, names)))?;
+    }
+    defined
+        .noted_tables
+        .iter()
+        .filter_map(|id| catalog.securable(pg::oids::oid_of(*id)))
+        .try_for_each(|found| catalog.check_owner(&found))
+}
+
+/// Checks that the user may use the objects that a new or changed object refers to.
+fn parts(catalog: &CatalogSnapshot, object: &pg::Object, (id, names): (u32, &pg::AnalyzerCatalog)) -> SqlResult<()> {
+    let relation = || {
+        names
+            .relation_of(id)
+            .and_then(|oid| catalog.securable(oid))
+            .ok_or_else(|| denied("permission denied for this relation"))
+    };
+    match object.kind {
+        ObjectKind::Trigger => catalog.check(&relation()?, acl::TRIGGER)?,
+        ObjectKind::Cast => drop(catalog.holder_of_cast(id, names)?),
+        ObjectKind::Statistics if catalog.object(id).is_none() => {
+            let mut table = object.tables.iter().take(1).filter_map(|id| catalog.securable(pg::oids::oid_of(*id)));
+            table.try_for_each(|table| catalog.check_owner(&table))?;
+        }
+        ObjectKind::Statistics | ObjectKind::TextSearchConfiguration | ObjectKind::TextSearchDictionary => {}
+        ObjectKind::Rule => catalog.check_owner(&relation()?)?,
+        ObjectKind::Collation => {}
+        ObjectKind::OperatorClass | ObjectKind::OperatorFamily => return Ok(()),
+        ObjectKind::Function => {
+            names.check_trusted(id)?;
+            names
+                .language_of(id)
+                .and_then(|oid| catalog.securable(oid))
+                .iter()
+                .try_for_each(|language| catalog.check(language, acl::USAGE))?;
+        }
+        ObjectKind::Schema | ObjectKind::View | ObjectKind::Type | ObjectKind::Operator => {}
+        _ => return Err(denied(format!("must be superuser to create {}", object.name))),
+    }
+    let tables = object.tables.iter().filter_map(|id| catalog.securable(pg::oids::oid_of(*id)));
+    for part in tables.chain(object.objects.iter().filter_map(|id| Securable::object(catalog.object(*id)?))) {
+        catalog.check_schema_usage(&part)?;
+        match (part.class, object.kind) {
+            (Class::Type, _) => catalog.check(&part, acl::USAGE)?,
+            (Class::Function, ObjectKind::Trigger | ObjectKind::Operator) => catalog.check(&part, acl::EXECUTE)?,
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the user has USAGE on the schema of each object that an expression (such as a new default) names.
+pub fn expression(catalog: &CatalogSnapshot, bound: &str) -> SqlResult<()> {
+    let mut named = pg::aliases::ids(bound).into_iter().filter_map(|id| Securable::object(catalog.object(id)?));
+    named.try_for_each(|part| catalog.check_schema_usage(&part))
+}
+
+/// Fails with 42501 unless the table's owner may execute the functions that an index expression calls, directly or
+/// through operators. `bound` is the expression with its names resolved.
+pub fn index_expression(catalog: &CatalogSnapshot, table: &Table, bound: &str) -> SqlResult<()> {
+    let owner = catalog.protection(&Securable::table(table)).owner;
+    let named = Vec::from_iter(pg::aliases::ids(bound).into_iter().filter_map(|id| catalog.object(id)));
+    let operators = named.iter().filter(|object| object.kind == ObjectKind::Operator);
+    let indirect = operators.flat_map(|operator| &operator.objects).filter_map(|id| catalog.object(*id));
+    for object in named.iter().copied().chain(indirect).filter(|object| object.kind == ObjectKind::Function) {
+        if let Some(function) = Securable::object(object)
+            && catalog.held(owner, &function).privileges & acl::EXECUTE == 0
+        {
+            return Err(function.refusal());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,406 @@
+//! GRANT, REVOKE and ALTER DEFAULT PRIVILEGES, for every class of object (manual, 5.7). Pure logic, without I/O.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use catalog::{
+    CatalogSnapshot,
+    access::{Class, Securable, all_privileges, default_acl, denied, roles},
+    analyzer_catalog,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    large_object::Metadata,
+    role::{
+        acl::{self, Acl, AclItem, Grantors, HeldPrivileges, Privileges},
+        protection::{DefaultAcl, Protection},
+    },
+};
+use pg::{
+    RoleName,
+    access::{AclChange, ObjectName},
+};
+
+use crate::PendingDdl;
+
+fn invalid(message: impl Into<String>) -> SqlError {
+    SqlError::new(SqlState::INVALID_GRANT_OPERATION, message)
+}
+
+/// Resolves a name in a statement about objects of `class`. Fails with 42809 for a relation of another class.
+pub fn resolve(
+    catalog: &CatalogSnapshot,
+    class: Class,
+    name: &ObjectName,
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<Vec<Securable>> {
+    Ok(vec![match name {
+        ObjectName::Relation(name) => match catalog.securable_relation(name)? {
+            found if class == Class::Table || found.class == class => found,
+            found => {
+                let article = if class == Class::Index { "an" } else { "a" };
+                return Err(SqlError::new(
+                    SqlState::WRONG_OBJECT_TYPE,
+                    format!("\"{}\" is not {article} {}", found.name, class.noun()),
+                ));
+            }
+        },
+        ObjectName::Plain(name) if class == Class::Database => Securable::database(&catalog.database(name)?),
+        ObjectName::Plain(name) if class == Class::Language => Securable::language(name)?,
+        ObjectName::Plain(name) if matches!(class, Class::Publication | Class::EventTrigger | Class::Subscription) => {
+            return Ok(Vec::from_iter(Securable::object(catalog.unqualified(class, name)?)));
+        }
+        ObjectName::Plain(name) => catalog.securable_schema(name)?,
+        ObjectName::Typed(name) => {
+            let oid = analyzer_catalog::of(&name.statement, catalog)?.find(class, name, facts)?;
+            let found = catalog.securable(oid).filter(|found| all_privileges(found.class) == all_privileges(class));
+            let found =
+                found.ok_or_else(|| SqlError::unsupported("an owner or a privilege of a part of another object"))?;
+            catalog.check_schema_usage(&found)?;
+            if class == Class::Aggregate && found.class != class && !found.is_builtin() {
+                let function = catalog.addresses_of(&found)?.pop().map(|own| catalog.described(own));
+                let message = format!("{} is not an aggregate", function.unwrap_or_default());
+                return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+            }
+            found
+        }
+        ObjectName::AllIn(schema) => {
+            catalog.check(&catalog.securable_schema(schema)?, acl::USAGE)?;
+            let tables = catalog.tables().map(|table| Securable::table(table));
+            let sequences = catalog.sequences().map(|sequence| Securable::sequence(sequence));
+            let all = tables.chain(sequences).chain(catalog.objects().filter_map(|object| Securable::object(object)));
+            let is_meant = |found: &Securable| match class {
+                Class::Function => matches!(found.class, Class::Function | Class::Aggregate),
+                Class::Procedure => found.class == class,
+                _ => all_privileges(found.class) == all_privileges(class),
+            };
+            return Ok(all.filter(|found| found.schema.as_ref() == Some(schema) && is_meant(found)).collect());
+        }
+    }])
+}
+
+/// The privileges that a statement names.
+struct RequestedPrivileges {
+    /// The privileges on whole objects; `None` means ALL.
+    whole: Option<Privileges>,
+    /// The privileges on columns, by column name.
+    columns: Vec<(String, Privileges)>,
+}
+
+impl RequestedPrivileges {
+    /// Parses the privilege list of a GRANT or REVOKE. Fails with 42601 for an unknown privilege, and with 0LP01 for
+    /// one that is not in `valid`.
+    fn of(change: &AclChange, valid: Privileges) -> SqlResult<Self> {
+        let mut wanted = RequestedPrivileges { whole: Some(0), columns: Vec::new() };
+        for (name, columns) in &change.privileges {
+            let known = |name: &String| {
+                acl::named(name).ok_or_else(|| SqlError::syntax(format!("unrecognized privilege type \"{name}\"")))
+            };
+            let privilege = name.as_ref().map(known).transpose()?;
+            let (valid, noun) = match change.class {
+                Class::Table if columns.is_empty() => (valid, "relation".to_owned()),
+                Class::Table => (acl::OF_COLUMNS, "column".to_owned()),
+                class if columns.is_empty() => (valid, class.noun()),
+                _ => return Err(invalid("column privileges are only valid for relations")),
+            };
+            if let Some(privilege) = privilege.filter(|privilege| privilege & !valid != 0) {
+                return Err(invalid(format!("invalid privilege type {} for {noun}", acl::name(privilege))));
+            }
+            match columns.is_empty() {
+                true => wanted.whole = wanted.whole.zip(privilege).map(|(known, new)| known | new),
+                false => {
+                    wanted.columns.extend(columns.iter().map(|column| (column.clone(), privilege.unwrap_or(valid))))
+                }
+            }
+        }
+        Ok(wanted)
+    }
+}
+
+/// The state of one GRANT or REVOKE statement.
+struct GrantExecution<'a> {
+    catalog: &'a CatalogSnapshot,
+    change: &'a AclChange,
+    grantees: Vec<u32>,
+    warnings: Vec<SqlError>,
+}
+
+/// Runs GRANT or REVOKE. Returns its warnings.
+pub fn run(
+    pending: &mut PendingDdl,
+    change: &AclChange,
+    names: &[ObjectName],
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<Vec<SqlError>> {
+    let catalog = Arc::clone(&pending.catalog);
+    check_grantor(&catalog, change)?;
+    let objects =
+        names.iter().map(|name| resolve(&catalog, change.class, name, facts)).collect::<SqlResult<Vec<_>>>()?;
+    let mut granting = GrantExecution::new(&catalog, change)?;
+    // GRANT … ON TABLE also accepts sequences.
+    let wanted = RequestedPrivileges::of(
+        change,
+        all_privileges(change.class) | if change.class == Class::Table { acl::USAGE } else { 0 },
+    )?;
+    for object in objects.iter().flatten() {
+        let mut protection = Protection::clone(&pending.catalog.protection(object));
+        granting.object(object, &wanted, &mut protection)?;
+        pending.protect(object, protection);
+    }
+    Ok(granting.warnings)
+}
+
+/// Fails with 0A000 if GRANTED BY names a role other than the current user.
+fn check_grantor(catalog: &CatalogSnapshot, change: &AclChange) -> SqlResult<()> {
+    match change.grantor.as_ref().map(|grantor| roles::resolve(catalog, grantor)).transpose()? {
+        Some(oid) if oid != catalog.user() => {
+            Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "grantor must be current user"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Runs GRANT or REVOKE on the metadata of the large object `oid`. Returns its warnings.
+pub fn on_large_object(
+    catalog: &CatalogSnapshot,
+    change: &AclChange,
+    oid: u32,
+    metadata: &mut Metadata,
+) -> SqlResult<Vec<SqlError>> {
+    check_grantor(catalog, change)?;
+    let (mut granting, all) = (GrantExecution::new(catalog, change)?, all_privileges(Class::LargeObject));
+    let (wanted, mut acl, owner) =
+        (RequestedPrivileges::of(change, all)?.whole, metadata.effective_acl(), metadata.owner);
+    let roles = catalog.roles_of(catalog.user(), true);
+    if !catalog.is_superuser() && acl.held(&roles, owner) == HeldPrivileges::default() {
+        return Err(denied(format!("permission denied for large object {oid}")));
+    }
+    let shown = format!("\"large object {oid}\"");
+    let (grantor, allowed) = granting.grantor(&acl, owner, (wanted.unwrap_or(all), wanted.is_none()), &shown);
+    granting.apply(&mut acl, owner, grantor, allowed)?;
+    metadata.acl = Some(acl);
+    Ok(granting.warnings)
+}
+
+impl<'a> GrantExecution<'a> {
+    fn new(catalog: &'a CatalogSnapshot, change: &'a AclChange) -> SqlResult<Self> {
+        let grantees =
+            change.grantees.iter().map(|name| roles::resolve_grantee(catalog, name)).collect::<SqlResult<_>>()?;
+        Ok(GrantExecution { catalog, change, grantees, warnings: Vec::new() })
+    }
+
+    fn warn(&mut self, state: &'static str, message: String) {
+        self.warnings.push(SqlError::notice(Severity::Warning, SqlState(state), message));
+    }
+
+    fn object(
+        &mut self,
+        object: &Securable,
+        wanted: &RequestedPrivileges,
+        protection: &mut Protection,
+    ) -> SqlResult<()> {
+        let (all, name, owner) = (all_privileges(object.class), &object.name, protection.owner);
+        let whole = wanted.whole.unwrap_or(all);
+        match object.class {
+            Class::Index => return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is an index"))),
+            Class::Language if matches!(name.as_str(), "c" | "internal") => {
+                return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("language \"{name}\" is not trusted"))
+                    .with_detail("GRANT and REVOKE are not allowed on untrusted languages, because only superusers can use untrusted languages."));
+            }
+            _ if whole & !all == 0 => {}
+            Class::Sequence => {
+                self.warn("0LP01", format!("sequence \"{name}\" only supports USAGE, SELECT, and UPDATE privileges"))
+            }
+            _ => return Err(invalid("invalid privilege type USAGE for table")),
+        }
+        let before = protection.acl.clone().unwrap_or_else(|| default_acl(object.class, owner));
+        if whole & all != 0 {
+            if self.catalog.held(self.catalog.user(), object) == HeldPrivileges::default() {
+                return Err(object.refusal());
+            }
+            let (grantor, allowed) =
+                self.grantor(&before, owner, (whole & all, wanted.whole.is_none()), &format!("\"{name}\""));
+            self.apply(protection.acl.insert(before.clone()), owner, grantor, allowed)?;
+        }
+        for (number, (column, privileges)) in self.columns(object, wanted, protection)? {
+            let shown = format!("column \"{column}\" of relation \"{name}\"");
+            let held = self.catalog.held_on_column(self.catalog.user(), object, number);
+            if (held.privileges | held.options) & acl::OF_COLUMNS == 0 {
+                return Err(denied(format!("permission denied for {shown}")));
+            }
+            let acl = protection.columns.entry(number).or_default();
+            let both = Acl { items: [&before.items[..], &acl.items].concat() };
+            let (grantor, allowed) = self.grantor(&both, owner, (privileges, privileges == acl::OF_COLUMNS), &shown);
+            self.apply(acl, owner, grantor, allowed)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the column privileges to grant or revoke, by `attnum`. Revoking a privilege on a whole table also
+    /// revokes it on each column. Fails with 42703 for an unknown column.
+    fn columns(
+        &self,
+        object: &Securable,
+        wanted: &RequestedPrivileges,
+        protection: &Protection,
+    ) -> SqlResult<BTreeMap<u32, (String, Privileges)>> {
+        let mut changed = BTreeMap::new();
+        if wanted.columns.is_empty() && protection.columns.is_empty() {
+            return Ok(changed);
+        }
+        let all = self.catalog.columns_with_privileges(object);
+        let implied = if self.change.grants { 0 } else { wanted.whole.unwrap_or(Privileges::MAX) & acl::OF_COLUMNS };
+        let granted = all.iter().filter(|(number, _)| implied != 0 && protection.columns.contains_key(number));
+        changed.extend(granted.map(|(number, name)| (*number, (name.clone(), implied))));
+        for (name, privileges) in &wanted.columns {
+            let (number, _) = all
+                .iter()
+                .find(|(_, known)| known == name)
+                .ok_or_else(|| SqlError::undefined_column(name, &object.name))?;
+            changed.entry(*number).or_insert_with(|| (name.clone(), 0)).1 |= privileges;
+        }
+        Ok(changed)
+    }
+
+    /// Returns the role to record as grantor, and the subset of `wanted` that this role may grant. Warns if that subset
+    /// is empty, or if it is incomplete and the statement did not say ALL.
+    fn grantor(
+        &mut self,
+        acl: &Acl,
+        owner: u32,
+        (wanted, is_all): (Privileges, bool),
+        shown: &str,
+    ) -> (u32, Privileges) {
+        let user = self.catalog.user();
+        let roles = if self.catalog.is_superuser() { vec![owner] } else { self.catalog.roles_of(user, true) };
+        let able = roles.into_iter().map(|role| (role, acl.held(&[role], owner).options & wanted));
+        let (grantor, allowed) = able.rev().max_by_key(|(_, allowed)| allowed.count_ones()).unwrap_or((user, 0));
+        if allowed == 0 || (allowed != wanted && !is_all) {
+            let some = if allowed == 0 { "no" } else { "not all" };
+            let (state, done) =
+                if self.change.grants { ("01007", "were granted") } else { ("01006", "could be revoked") };
+            self.warn(state, format!("{some} privileges {done} for {shown}"));
+        }
+        (grantor, allowed)
+    }
+
+    fn apply(&self, acl: &mut Acl, owner: u32, grantor: u32, privileges: Privileges) -> SqlResult<()> {
+        let grantors = Grantors { owner, inherited: &|role| self.catalog.roles_of(role, true) };
+        let options = if self.change.grant_option { privileges } else { 0 };
+        self.grantees.iter().try_for_each(|&grantee| {
+            let item = AclItem { grantee, grantor, privileges, options };
+            match self.change.grants {
+                true => acl.grant(item, &grantors),
+                false => {
+                    acl.revoke(AclItem { privileges: privileges & !options, ..item }, self.change.cascade, &grantors)
+                }
+            }
+        })
+    }
+}
+
+/// Returns the letter for a kind of object in [`DefaultAcl::objects`], as in `pg_default_acl.defaclobjtype`.
+fn default_letter(class: Class) -> &'static str {
+    match class {
+        Class::Table | Class::View | Class::MaterializedView => "r",
+        Class::Sequence => "S",
+        Class::Statistics | Class::TextSearchConfiguration | Class::TextSearchDictionary | Class::LargeObject => "",
+        Class::Function | Class::Procedure | Class::Routine | Class::Aggregate => "f",
+        Class::Type | Class::Domain => "T",
+        Class::Schema => "n",
+        Class::OperatorClass | Class::OperatorFamily => "",
+        Class::Publication | Class::EventTrigger | Class::Subscription => "",
+        Class::Index | Class::Operator | Class::Extension | Class::Language | Class::Database => "",
+        Class::Collation => "",
+    }
+}
+
+/// Runs ALTER DEFAULT PRIVILEGES for the objects that these roles will create in these schemas.
+pub fn alter_defaults(
+    pending: &mut PendingDdl,
+    roles: &[RoleName],
+    schemas: &[String],
+    change: &AclChange,
+) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    let (granting, all) = (GrantExecution::new(&catalog, change)?, all_privileges(change.class));
+    let wanted = RequestedPrivileges::of(change, all)?;
+    if !wanted.columns.is_empty() {
+        return Err(invalid("default privileges cannot be set for columns"));
+    }
+    let mut places = schemas.iter().map(|schema| catalog.securable_schema(schema)).collect::<SqlResult<Vec<_>>>()?;
+    if places.is_empty() {
+        places.push(catalog.own_database());
+    } else if change.class == Class::Schema {
+        return Err(invalid("cannot use IN SCHEMA clause when using GRANT/REVOKE ON SCHEMAS"));
+    }
+    let objects = default_letter(change.class);
+    for role in if roles.is_empty() { &[RoleName::Current] } else { roles } {
+        let role = roles::resolve(&catalog, role)?;
+        catalog.check_member(role)?;
+        for place in &places {
+            let initial = if schemas.is_empty() { default_acl(change.class, role) } else { Acl::default() };
+            let mut protection = Protection::clone(&pending.catalog.protection(place));
+            let at = protection.defaults.iter().position(|known| known.role == role && known.objects == objects);
+            let mut acl = at.map_or_else(|| initial.clone(), |at| protection.defaults.remove(at).acl);
+            granting.apply(&mut acl, role, role, wanted.whole.unwrap_or(all))?;
+            let acl = Some(acl.sorted()).filter(|acl| *acl != initial);
+            protection.defaults.extend(acl.map(|acl| DefaultAcl { role, objects: objects.to_owned(), acl }));
+            pending.protect(place, protection);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the ACL that ALTER DEFAULT PRIVILEGES gives to a new object of `owner`. Returns `None` if that equals the
+/// built-in default ACL.
+pub fn first_acl(catalog: &CatalogSnapshot, object: &Securable, owner: u32) -> Option<Acl> {
+    let of = |place: Securable| {
+        let is_it = |known: &&DefaultAcl| known.role == owner && known.objects == default_letter(object.class);
+        catalog.protection(&place).defaults.iter().find(is_it).map(|known| known.acl.clone())
+    };
+    let initial = default_acl(object.class, owner);
+    let mut acl = of(catalog.own_database()).unwrap_or_else(|| initial.clone());
+    let added = object.schema.as_ref().and_then(|schema| of(catalog.securable_schema(schema).ok()?));
+    added.into_iter().flat_map(|added| added.items).for_each(|item| acl.add(item));
+    Some(acl.sorted()).filter(|acl| *acl != initial)
+}
+
+/// Removes a role from all ACLs, default privileges and policies of this database, for DROP OWNED.
+pub fn revoke_all(pending: &mut PendingDdl, role: u32) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    if catalog.roles().namespace_grants.iter().any(|grant| grant.role == role) {
+        let mut roles = (**catalog.roles()).clone();
+        roles.namespace_grants.retain(|grant| grant.role != role);
+        pending.put_roles(roles);
+    }
+    for (object, protection) in catalog.protected() {
+        let mut protection = Protection::clone(&protection);
+        let grantors = Grantors { owner: protection.owner, inherited: &|role| catalog.roles_of(role, true) };
+        for acl in protection.acls_mut().filter(|_| role != grantors.owner) {
+            for item in acl.clone().items.into_iter().filter(|item| item.grantee == role || item.grantor == role) {
+                acl.revoke(item, true, &grantors)?;
+            }
+        }
+        if object.class != Class::Database || object == catalog.own_database() {
+            protection.defaults.retain_mut(|default| {
+                default.acl.items.retain(|item| item.grantee != role);
+                let is_initial =
+                    |class| default.objects == default_letter(class) && default.acl == default_acl(class, default.role);
+                let is_idle = match object.class {
+                    Class::Schema => default.acl.items.is_empty(),
+                    _ => [Class::Table, Class::Sequence, Class::Function, Class::Type, Class::Schema]
+                        .into_iter()
+                        .any(is_initial),
+                };
+                default.role != role && !is_idle
+            });
+        }
+        // A role must not be able to remove itself from a restrictive policy with DROP OWNED.
+        let may_change = catalog.acts_as(catalog.user(), protection.owner);
+        for policy in protection.policies.iter_mut().filter(|policy| policy.permissive || may_change) {
+            policy.roles.retain(|bound| *bound != role);
+        }
+        let unbound = protection.policies.extract_if(.., |policy| policy.roles.is_empty());
+        unbound.flat_map(|policy| policy.conditions()).for_each(|id| pending.drop_object(id));
+        pending.protect(&object, protection);
+    }
+    Ok(())
+}

@@ -1,0 +1,8 @@
+//! Roles, owners, privileges and row security policies.
+
+pub mod authorize;
+pub mod grant;
+mod membership;
+pub mod owner;
+pub mod policy;
+pub mod role;

@@ -1,0 +1,156 @@
+//! CREATE, ALTER and DROP POLICY (manual, 5.8).
+//!
+//! A policy's condition is stored as a hidden view, `SELECT FROM ONLY table WHERE condition`. That way its dependencies
+//! are tracked and renames are applied to it, as for any view.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, ObjectDescriptor, Table,
+    access::{Class, Securable, denied, roles},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::{INFORMATION_SCHEMA, quoted},
+    role::{
+        acl::PUBLIC,
+        protection::{Policy, Protection},
+    },
+};
+use gateway::Gateway;
+use pg::{
+    ObjectKind,
+    policy::{PolicyAction, PolicyClauses, PolicyStatement},
+};
+
+use crate::{PendingDdl, object};
+
+/// Name prefix of the hidden views that store the conditions of row security policies. The views are created in
+/// `information_schema`, because that schema is never dropped.
+const CONDITION: &str = "flaredb_condition_";
+
+/// Returns the table of a policy statement. Fails with 42P01 or 42809, or with 42501 unless the user owns it.
+pub fn table(catalog: &CatalogSnapshot, statement: &PolicyStatement) -> SqlResult<Table> {
+    let found = catalog.securable_relation(&statement.table)?;
+    catalog.check_owner(&found).map_err(|error| match statement.action {
+        PolicyAction::Drop { .. } | PolicyAction::Comment(_) => {
+            denied(format!("must be owner of relation {}", found.name))
+        }
+        _ => error,
+    })?;
+    let table = pg::oids::id_of(found.oid).and_then(|id| catalog.by_id(id)).filter(|_| found.class == Class::Table);
+    table
+        .cloned()
+        .ok_or_else(|| SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", found.name)))
+}
+
+/// Runs CREATE, ALTER or DROP POLICY, adding its changes to `pending`. Returns notices for the client.
+pub async fn run(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    statement: &PolicyStatement,
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<Vec<SqlError>> {
+    let PolicyStatement { name, action, .. } = statement;
+    let skips = matches!(action, PolicyAction::Drop { if_exists: true });
+    let skipped =
+        |what: &str| Ok(vec![SqlError::notice(Severity::Notice, SqlState::SUCCESS, format!("{what}, skipping"))]);
+    let table = match table(&pending.catalog, statement) {
+        Err(error) if skips && error.sqlstate == SqlState::UNDEFINED_TABLE => return skipped(&error.message),
+        other => other?,
+    };
+    let object = Securable::table(&table);
+    let mut protection = Protection::clone(&pending.catalog.protection(&object));
+    let shown = |name: &str| format!("policy \"{name}\" for table \"{}\"", table.name);
+    let place = |name: &str| protection.policies.iter().position(|known| known.name == name);
+    let taken = |name: &str| Err(SqlError::new(SqlState::DUPLICATE_OBJECT, format!("{} already exists", shown(name))));
+    let mut policy = match (action, place(name)) {
+        (PolicyAction::Create { .. }, Some(_)) => return taken(name),
+        (PolicyAction::Rename(to), _) if place(to).is_some() => return taken(to),
+        (PolicyAction::Create { command, permissive, .. }, None) => {
+            let id = gateway.new_ids(1).await?;
+            Policy {
+                id,
+                name: name.clone(),
+                command: u32::from(*command),
+                permissive: *permissive,
+                ..Policy::default()
+            }
+        }
+        (_, Some(at)) => protection.policies.remove(at),
+        (_, None) if skips => {
+            return skipped(&format!("policy \"{name}\" for relation \"{}\" does not exist", table.name));
+        }
+        (_, None) => return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("{} does not exist", shown(name)))),
+    };
+    let mut notices = Vec::new();
+    match action {
+        PolicyAction::Create { clauses, .. } | PolicyAction::Alter(clauses) => {
+            check_clauses(&policy, clauses, matches!(action, PolicyAction::Alter(_)))?;
+            notices.extend(set_roles(&pending.catalog, &mut policy, clauses)?);
+            for (kept, text) in [(&mut policy.using, &clauses.using), (&mut policy.check, &clauses.check)] {
+                let Some(text) = text else { continue };
+                let old = kept.replace(keep_condition(gateway, pending, (&table, text), facts).await?);
+                old.into_iter().for_each(|old| pending.drop_object(old));
+            }
+        }
+        PolicyAction::Rename(to) => policy.name.clone_from(to),
+        PolicyAction::Comment(text) => policy.comment = text.clone().filter(|text| !text.is_empty()),
+        PolicyAction::Drop { .. } => policy.conditions().for_each(|id| pending.drop_object(id)),
+    }
+    if !matches!(action, PolicyAction::Drop { .. }) {
+        protection.policies.push(policy);
+        protection.policies.sort_by(|a, b| a.name.cmp(&b.name));
+    }
+    pending.protect(&object, protection);
+    Ok(notices)
+}
+
+/// Fails with 42601 for WITH CHECK in a SELECT or DELETE policy, and for USING in an INSERT policy.
+fn check_clauses(policy: &Policy, clauses: &PolicyClauses, alters: bool) -> SqlResult<()> {
+    Err(SqlError::syntax(match policy.command as u8 {
+        b'r' | b'd' if clauses.check.is_some() && alters => "only USING expression allowed for SELECT, DELETE",
+        b'r' | b'd' if clauses.check.is_some() => "WITH CHECK cannot be applied to SELECT or DELETE",
+        b'a' if clauses.using.is_some() => "only WITH CHECK expression allowed for INSERT",
+        _ => return Ok(()),
+    }))
+}
+
+fn set_roles(catalog: &CatalogSnapshot, policy: &mut Policy, clauses: &PolicyClauses) -> SqlResult<Option<SqlError>> {
+    if !clauses.roles.is_empty() {
+        policy.roles =
+            clauses.roles.iter().map(|name| roles::resolve_grantee(catalog, name)).collect::<SqlResult<_>>()?;
+    }
+    if policy.roles.len() == 1 || !policy.roles.contains(&PUBLIC) {
+        return Ok(None);
+    }
+    policy.roles = vec![PUBLIC];
+    let warning = SqlError::notice(
+        Severity::Warning,
+        SqlState::INVALID_PARAMETER_VALUE,
+        "ignoring specified roles other than PUBLIC",
+    );
+    Ok(Some(warning.with_hint("All roles are members of the PUBLIC role.")))
+}
+
+/// Stores a policy's condition as a hidden view, which tracks its dependencies. Returns the view's object id.
+async fn keep_condition(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    (table, text): (&Table, &str),
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<u32> {
+    let name = format!("{CONDITION}{}_", gateway.new_ids(1).await?);
+    let (schema, own) = (quoted(&table.schema), quoted(&table.name));
+    let view = format!("CREATE VIEW {INFORMATION_SCHEMA}.{name} AS SELECT FROM ONLY {schema}.{own} WHERE {text}");
+    object::define(gateway, pending, &view, facts).await.map_err(|error| {
+        let message = error.message.replace("of WHERE", "of POLICY").replace("in WHERE", "in policy expressions");
+        error.with_message(message).without_position()
+    })?;
+    let made = pending.catalog.named(ObjectKind::View, INFORMATION_SCHEMA, &name).cloned();
+    let made = made.ok_or_else(|| SqlError::internal("the condition of a policy was not kept"))?;
+    pending.put_object(Arc::new(ObjectDescriptor {
+        kind: ObjectKind::Condition,
+        rule_of: Some(table.id),
+        ..(*made).clone()
+    }));
+    Ok(made.id)
+}

@@ -1,0 +1,490 @@
+//! CREATE, ALTER and DROP ROLE, and the default settings of sessions (manual, 22).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, Role, Roles,
+    access::{
+        Securable, denied,
+        roles::{missing, resolve, resolve_grantee},
+    },
+    error::{Severity, SqlError, SqlResult, SqlState},
+    role::{LAST_SYSTEM_OID, NamespaceGrant, POSTGRES_OID, SettingDefault},
+    snapshot::placement,
+    types::{Datum, FormatSettings, PgType, Text, text},
+};
+use gateway::login::{Md5Hash, Verifier, parse_rules};
+use pg::{MembershipChange, Password, RoleName, RoleOptions, RoleStatement, settings::Assignment};
+use postgres_protocol::password::scram_sha_256;
+use uuid::Uuid;
+
+use super::{membership, owner};
+use crate::PendingDdl;
+
+/// The prefix of role names that PostgreSQL reserves.
+const RESERVED: &str = "pg_";
+
+/// The session's settings that apply to the options of a role.
+#[derive(Clone, Copy)]
+pub struct RoleSettings<'a> {
+    /// The formats in which VALID UNTIL is read.
+    pub format: &'a FormatSettings,
+    /// True if `password_encryption` is `md5`.
+    pub hashes_by_md5: bool,
+}
+
+/// Runs a role statement, and returns its command tag and notices. Errors match PostgreSQL's.
+///
+/// For ALTER ROLE … SET and the like, the caller must have validated the setting's value. `needs_superuser` tells
+/// whether only a superuser may change a setting.
+pub async fn run(
+    client: &kv::Client,
+    pending: &mut PendingDdl,
+    statement: &RoleStatement,
+    settings: RoleSettings<'_>,
+    needs_superuser: fn(&str) -> bool,
+) -> SqlResult<(&'static str, Vec<SqlError>)> {
+    let catalog = Arc::clone(&pending.catalog);
+    let before = catalog.roles().clone();
+    let (mut roles, mut notices) = ((*before).clone(), Vec::new());
+    let tag = match statement {
+        RoleStatement::Create { name, options } => {
+            check_create(&catalog, options)?;
+            create(client, &mut roles, name, (options, settings), &mut notices).await?;
+            for change in first_memberships(name, options) {
+                notices.extend(membership::change(&catalog, &mut roles, &change)?);
+            }
+            "CREATE ROLE"
+        }
+        RoleStatement::Alter { role, options } => {
+            let role = altered(&catalog, &mut roles, role)?;
+            check_alter(&catalog, role, options)?;
+            set(role, (options, settings), &mut notices)?;
+            "ALTER ROLE"
+        }
+        RoleStatement::Rename { role, to } => {
+            notices.extend(rename(&catalog, &mut roles, (role, to))?);
+            "ALTER ROLE"
+        }
+        RoleStatement::Membership(change, tag) => {
+            notices = membership::change(&catalog, &mut roles, change)?;
+            tag
+        }
+        RoleStatement::Set { role, database, assignment, tag } => {
+            set_default(&catalog, &mut roles, (role.as_ref(), database.as_deref()), assignment, needs_superuser)?;
+            tag
+        }
+        RoleStatement::Comment { role, text } => {
+            let role = altered(&catalog, &mut roles, &RoleName::Named(role.clone()))?;
+            let lacks = lacks_create_role(&catalog);
+            refuse(&catalog, &[(role.superuser, "must be superuser"), (lacks, "must have CREATEROLE privilege")])?;
+            role.comment.clone_from(text);
+            "COMMENT"
+        }
+        RoleStatement::LoginRules(text) => set_login_rules(&catalog, &mut roles, text.as_deref())?,
+        RoleStatement::SystemSetting { name, value } if !placement::PARAMETERS.contains(&name.as_str()) => {
+            set_system_setting(&catalog, &mut roles, name, value.as_deref()).map(|()| "ALTER SYSTEM")?
+        }
+        RoleStatement::NamespaceGrant { grants, select, update, namespaces, roles: grantees } => {
+            grant_on_namespaces(&catalog, &mut roles, (*grants, *select, *update), namespaces, grantees)?
+        }
+        RoleStatement::SystemSetting { name, value } => {
+            return set_placement(pending, name, value.as_deref()).map(|()| ("ALTER SYSTEM", notices));
+        }
+        RoleStatement::ResetSystemSettings => reset_system_settings(&catalog, &mut roles)?,
+        RoleStatement::Drop { roles: names, if_exists } => {
+            names.iter().try_for_each(|name| drop_role(&catalog, &mut roles, (name, *if_exists), &mut notices))?;
+            "DROP ROLE"
+        }
+    };
+    if roles != *before {
+        notices.extend(check_logins(&before, &roles)?);
+        put(pending, roles);
+    }
+    Ok((tag, notices))
+}
+
+/// The memberships that CREATE ROLE grants with IN ROLE, ADMIN and ROLE.
+fn first_memberships(name: &str, options: &RoleOptions) -> [MembershipChange; 3] {
+    let own = vec![RoleName::Named(name.to_owned())];
+    [(&options.member_of, &own, false), (&own, &options.admins, true), (&own, &options.members, false)].map(
+        |(roles, members, admin)| MembershipChange {
+            grants: true,
+            roles: roles.clone(),
+            members: members.clone(),
+            admin,
+            grantor: None,
+        },
+    )
+}
+
+/// Runs ALTER SYSTEM SET or RESET for a setting that applies to all sessions. Fails with 42501 unless the user is a
+/// superuser.
+fn set_system_setting(catalog: &CatalogSnapshot, roles: &mut Roles, name: &str, value: Option<&str>) -> SqlResult<()> {
+    refuse(catalog, &[(true, &format!("permission denied to set parameter \"{name}\""))])?;
+    match value {
+        Some(value) => roles.system_settings.insert(name.to_owned(), value.to_owned()),
+        None => roles.system_settings.remove(name),
+    };
+    Ok(())
+}
+
+/// Runs ALTER SYSTEM SET or RESET for `hba`, and returns the command tag. Fails with 42501 unless the user is a
+/// superuser.
+fn set_login_rules(catalog: &CatalogSnapshot, roles: &mut Roles, text: Option<&str>) -> SqlResult<&'static str> {
+    refuse(catalog, &[(true, "permission denied to set parameter \"hba\"")])?;
+    text.map(parse_rules).transpose()?;
+    roles.login_rules = text.map(str::to_owned);
+    Ok("ALTER SYSTEM")
+}
+
+/// Runs ALTER SYSTEM RESET ALL, and returns the command tag. Fails with 42501 unless the user is a superuser.
+fn reset_system_settings(catalog: &CatalogSnapshot, roles: &mut Roles) -> SqlResult<&'static str> {
+    refuse(catalog, &[(true, "permission denied to perform ALTER SYSTEM RESET ALL")])?;
+    roles.system_settings.clear();
+    roles.placement.clear();
+    Ok("ALTER SYSTEM")
+}
+
+/// Runs GRANT or REVOKE on namespaces of the public KV service, and returns the command tag. Fails with 42501 unless
+/// the user is a superuser.
+fn grant_on_namespaces(
+    catalog: &CatalogSnapshot,
+    roles: &mut Roles,
+    (grants, select, update): (bool, bool, bool),
+    namespaces: &[String],
+    grantees: &[RoleName],
+) -> SqlResult<&'static str> {
+    refuse(catalog, &[(true, "must be superuser to change privileges on KV namespaces")])?;
+    let all = &mut roles.namespace_grants;
+    for namespace in namespaces {
+        kv::space::keys::check_name(namespace).map_err(|reason| SqlError::new(SqlState::INVALID_NAME, reason))?;
+        for grantee in grantees {
+            let role = resolve_grantee(catalog, grantee)?;
+            let known = all.iter().position(|grant| grant.role == role && grant.namespace == *namespace);
+            let new = || NamespaceGrant { namespace: namespace.clone(), role, select: false, update: false };
+            let mut grant = known.map_or_else(new, |at| all.remove(at));
+            grant.select = if select { grants } else { grant.select };
+            grant.update = if update { grants } else { grant.update };
+            all.extend((grant.select || grant.update).then_some(grant));
+        }
+    }
+    Ok(if grants { "GRANT" } else { "REVOKE" })
+}
+
+/// Sets or resets a placement parameter of the cluster. Fails with 42501 unless the user is a superuser.
+fn set_placement(pending: &mut PendingDdl, name: &str, value: Option<&str>) -> SqlResult<()> {
+    refuse(&pending.catalog, &[(true, &format!("permission denied to set parameter \"{name}\""))])?;
+    let mut roles = (**pending.catalog.roles()).clone();
+    match value {
+        Some(value) => roles.placement.insert(name.to_owned(), placement::canonical(name, value)?),
+        None => roles.placement.remove(name),
+    };
+    // Call `put_roles` directly. `put` may generate a random secret, which would make simulations nondeterministic.
+    if roles.placement != pending.catalog.roles().placement {
+        pending.put_roles(roles);
+    }
+    Ok(())
+}
+
+/// Fails with 55000 if a change of roles leaves no superuser able to log in. Returns a notice when the cluster's first
+/// password is set or its last one is removed. Does nothing if custom login rules (`hba`) are in use.
+fn check_logins(before: &Roles, now: &Roles) -> SqlResult<Option<SqlError>> {
+    if before.login_rules.is_some() || now.login_rules.is_some() {
+        return Ok(None);
+    }
+    if before.let_somebody_in() && !now.let_somebody_in() {
+        let message = "no superuser could log in any more";
+        return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_detail("Every client would be asked for a password.")
+            .with_hint(
+                "Give a password without VALID UNTIL to a superuser that may log in first, for example to postgres.",
+            ));
+    }
+    Ok(turned(before, now))
+}
+
+pub(crate) fn put(pending: &mut PendingDdl, mut roles: Roles) {
+    if roles.secret.is_empty() {
+        // Generate a random secret. Two version 4 UUIDs provide 244 random bits.
+        roles.secret = Bytes::from([Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()].concat());
+    }
+    pending.put_roles(roles);
+}
+
+/// Takes pairs of a condition and an error message. Fails with 42501 and the message of the first true condition,
+/// unless the user is a superuser.
+fn refuse(catalog: &CatalogSnapshot, refusals: &[(bool, &str)]) -> SqlResult<()> {
+    let first = refusals.iter().find(|(holds, _)| *holds && !catalog.is_superuser());
+    first.map_or(Ok(()), |(_, message)| Err(denied(*message)))
+}
+
+fn lacks_create_role(catalog: &CatalogSnapshot) -> bool {
+    !catalog.roles().may_create_roles(catalog.user())
+}
+
+fn check_create(catalog: &CatalogSnapshot, options: &RoleOptions) -> SqlResult<()> {
+    refuse(
+        catalog,
+        &[
+            (options.superuser == Some(true), "must be superuser to create superusers"),
+            (options.replication == Some(true), "must be superuser to create replication users"),
+            (options.bypass_rls == Some(true), "must be superuser to create bypassrls users"),
+            (lacks_create_role(catalog), "permission denied to create role"),
+        ],
+    )
+}
+
+/// Checks the privileges for ALTER ROLE. Without CREATEROLE, a user may change only their own password.
+fn check_alter(catalog: &CatalogSnapshot, role: &Role, options: &RoleOptions) -> SqlResult<()> {
+    let own_password =
+        role.oid == catalog.user() && RoleOptions { password: None, ..options.clone() } == RoleOptions::default();
+    refuse(
+        catalog,
+        &[
+            (
+                role.superuser || options.superuser.is_some(),
+                "must be superuser to alter superuser roles or change superuser attribute",
+            ),
+            (
+                role.replication || options.replication.is_some(),
+                "must be superuser to alter replication roles or change replication attribute",
+            ),
+            (options.bypass_rls.is_some(), "must be superuser to change bypassrls attribute"),
+            (lacks_create_role(catalog) && !own_password, "permission denied"),
+        ],
+    )
+}
+
+/// Returns the role that ALTER ROLE names. Fails with 42939 for a predefined role, and 42704 for an unknown one.
+fn altered<'a>(catalog: &CatalogSnapshot, roles: &'a mut Roles, name: &RoleName) -> SqlResult<&'a mut Role> {
+    let name = if let RoleName::Named(name) = name { name.clone() } else { roles.name_of(resolve(catalog, name)?) };
+    check_reserved(&name, "Cannot alter reserved roles.")?;
+    existing(roles, &name)
+}
+
+/// Runs ALTER ROLE … SET or ALTER DATABASE … SET, which store a setting's default for new sessions.
+fn set_default(
+    catalog: &CatalogSnapshot,
+    roles: &mut Roles,
+    (role, database): (Option<&RoleName>, Option<&str>),
+    Assignment { name, value }: &Assignment,
+    needs_superuser: fn(&str) -> bool,
+) -> SqlResult<()> {
+    let role = role.map(|role| altered(catalog, roles, role)).transpose()?.map(|role| role.oid);
+    let database = database.map(|name| catalog.database(name)).transpose()?;
+    match (role, &database) {
+        (Some(role), _) => refuse(
+            catalog,
+            &[
+                (roles.is_superuser(role), "must be superuser to alter superusers"),
+                (lacks_create_role(catalog) && role != catalog.user(), "permission denied"),
+            ],
+        )?,
+        (None, Some(database)) => catalog.check_owner(&Securable::database(database))?,
+        (None, None) => refuse(catalog, &[(true, "must be superuser to alter settings globally")])?,
+    }
+    let database = database.map(|database| database.id);
+    if let Some(name) = name {
+        refuse(catalog, &[(needs_superuser(name), &format!("permission denied to set parameter \"{name}\""))])?;
+    }
+    // RESET ALL by a non-superuser keeps the defaults that only a superuser may change.
+    let is_meant = |known: &SettingDefault| {
+        (known.role, known.database) == (role, database)
+            && name.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(&known.name))
+            && (catalog.is_superuser() || !needs_superuser(&known.name))
+    };
+    match (name.clone().zip(value.clone()), roles.defaults.iter().position(is_meant)) {
+        (Some((_, value)), Some(at)) => roles.defaults[at].value = value,
+        (Some((name, value)), None) => roles.defaults.push(SettingDefault { role, database, name, value }),
+        (None, _) => roles.defaults.retain(|known| !is_meant(known)),
+    }
+    Ok(())
+}
+
+/// Returns a notice if the change turns password authentication on or off.
+fn turned(before: &Roles, now: &Roles) -> Option<SqlError> {
+    match (before.has_passwords(), now.has_passwords()) {
+        (false, true) => {
+            let message = "from now on every client is asked for a password";
+            Some(
+                SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)
+                    .with_detail("Roles without a password can't log in."),
+            )
+        }
+        (true, false) => {
+            let message =
+                "no role has a password any more: a demo or an insecure node lets every client in, other nodes none";
+            Some(SqlError::notice(Severity::Warning, SqlState::WARNING, message))
+        }
+        _ => None,
+    }
+}
+
+async fn create(
+    client: &kv::Client,
+    roles: &mut Roles,
+    name: &str,
+    options: (&RoleOptions, RoleSettings<'_>),
+    notices: &mut Vec<SqlError>,
+) -> SqlResult<()> {
+    check_new(roles, name)?;
+    roles.last_oid = catalog::store::allocate_role_oid(client, roles.last_oid).await?;
+    let mut role =
+        Role { oid: roles.last_oid, name: name.to_owned(), inherit: true, connection_limit: -1, ..Role::default() };
+    set(&mut role, options, notices)?;
+    roles.all.push(role);
+    Ok(())
+}
+
+/// Applies the options of CREATE or ALTER ROLE to a role.
+fn set(
+    role: &mut Role,
+    (options, settings): (&RoleOptions, RoleSettings<'_>),
+    notices: &mut Vec<SqlError>,
+) -> SqlResult<()> {
+    let notice = |message: &str| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message);
+    if options.has_sysid {
+        notices.push(notice("SYSID can no longer be specified"));
+    }
+    for (said, kept) in [
+        (options.superuser, &mut role.superuser),
+        (options.inherit, &mut role.inherit),
+        (options.create_role, &mut role.create_role),
+        (options.create_db, &mut role.create_db),
+        (options.can_login, &mut role.can_login),
+        (options.replication, &mut role.replication),
+        (options.bypass_rls, &mut role.bypass_rls),
+    ] {
+        *kept = said.unwrap_or(*kept);
+    }
+    if let Some(limit) = options.connection_limit {
+        if limit < -1 {
+            let message = format!("invalid connection limit: {limit}");
+            return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        }
+        role.connection_limit = limit;
+    }
+    if let Some(until) = &options.valid_until {
+        let until = text::parse_plain(&Text::from(until.as_str()), PgType::TimestampTz, settings.format)?;
+        role.valid_until_us = if let Datum::TimestampTz(until) = until { Some(until) } else { None };
+    }
+    match &options.password {
+        None => {}
+        Some(Password::Removed) => role.verifier = None,
+        Some(Password::Said(password)) => {
+            role.verifier = stored_password(password, &role.name, settings.hashes_by_md5);
+            notices.extend(
+                role.verifier.is_none().then(|| notice("empty string is not a valid password, clearing password")),
+            );
+        }
+    }
+    if role.oid == POSTGRES_OID && !role.superuser {
+        return Err(SqlError::unsupported("the role postgres without SUPERUSER"));
+    }
+    Ok(())
+}
+
+/// Returns the text to store for the password of `user`, or `None` for the empty password. A password that already is
+/// a SCRAM verifier or an MD5 hash is stored unchanged.
+fn stored_password(password: &str, user: &str, hashes_by_md5: bool) -> Option<String> {
+    match (Md5Hash::parse(password), password.parse::<Verifier>()) {
+        _ if password.is_empty() => None,
+        (Some(hash), _) => (!hash.matches("", user)).then(|| hash.into_text()),
+        (_, Ok(verifier)) => (!verifier.is_of_empty_password()).then(|| password.to_owned()),
+        _ if hashes_by_md5 => Some(Md5Hash::of(password, user).into_text()),
+        _ => Some(scram_sha_256(password.as_bytes())),
+    }
+}
+
+/// Returns "current user" or "session user" if the session uses the role in that way.
+fn in_use(catalog: &CatalogSnapshot, role: u32) -> Option<&'static str> {
+    let actor = catalog.searched().actor;
+    [(actor.user, "current user"), (actor.session_user, "session user")]
+        .into_iter()
+        .find(|(oid, _)| *oid == role)
+        .map(|(_, word)| word)
+}
+
+fn rename(catalog: &CatalogSnapshot, roles: &mut Roles, (name, to): (&str, &str)) -> SqlResult<Option<SqlError>> {
+    let role = existing(roles, name)?.clone();
+    if let Some(user) = in_use(catalog, role.oid) {
+        let user = if role.oid == catalog.searched().actor.session_user { "session user" } else { user };
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{user} cannot be renamed")));
+    }
+    refuse(
+        catalog,
+        &[
+            (role.superuser, "must be superuser to rename superusers"),
+            (lacks_create_role(catalog), "permission denied to rename role"),
+        ],
+    )?;
+    if role.oid == POSTGRES_OID {
+        return Err(SqlError::unsupported("another name for the role postgres"));
+    }
+    check_new(roles, to)?;
+    let renamed = existing(roles, name)?;
+    renamed.name = to.to_owned();
+    let cleared = renamed.verifier.take_if(|_| role.has_md5_password());
+    Ok(cleared
+        .map(|_| SqlError::notice(Severity::Notice, SqlState::SUCCESS, "MD5 password cleared because of role rename")))
+}
+
+fn drop_role(
+    catalog: &CatalogSnapshot,
+    roles: &mut Roles,
+    (name, if_exists): (&str, bool),
+    notices: &mut Vec<SqlError>,
+) -> SqlResult<()> {
+    refuse(catalog, &[(lacks_create_role(catalog), "permission denied to drop role")])?;
+    let Some(oid) = roles.named(name).map(|role| role.oid) else {
+        if !if_exists {
+            return Err(missing(name));
+        }
+        let message = format!("role \"{name}\" does not exist, skipping");
+        notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+        return Ok(());
+    };
+    if let Some(user) = in_use(catalog, oid) {
+        return Err(SqlError::new(SqlState::OBJECT_IN_USE, format!("{user} cannot be dropped")));
+    }
+    refuse(catalog, &[(roles.is_superuser(oid), "must be superuser to drop superusers")])?;
+    if oid <= LAST_SYSTEM_OID {
+        let message = format!("cannot drop role {name} because it is required by the database system");
+        return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
+    }
+    let dependents = owner::dependents(catalog, oid);
+    if !dependents.is_empty() {
+        let message = format!("role \"{name}\" cannot be dropped because some objects depend on it");
+        return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message).with_detail(dependents.join("\n")));
+    }
+    roles.all.retain(|role| role.oid != oid);
+    roles.memberships.retain(|known| known.role != oid && known.member != oid);
+    roles.defaults.retain(|known| known.role != Some(oid));
+    roles.namespace_grants.retain(|grant| grant.role != oid);
+    Ok(())
+}
+
+fn existing<'a>(roles: &'a mut Roles, name: &str) -> SqlResult<&'a mut Role> {
+    roles.all.iter_mut().find(|role| role.name == name).ok_or_else(|| missing(name))
+}
+
+/// Fails with 42939 if the name of a new role is reserved, or with 42710 if it is taken.
+fn check_new(roles: &Roles, name: &str) -> SqlResult<()> {
+    check_reserved(name, "Role names starting with \"pg_\" are reserved.")?;
+    match roles.named(name) {
+        Some(_) => Err(SqlError::new(SqlState::DUPLICATE_OBJECT, format!("role \"{name}\" already exists"))),
+        None => Ok(()),
+    }
+}
+
+fn check_reserved(name: &str, detail: &str) -> SqlResult<()> {
+    match name.starts_with(RESERVED) {
+        true => {
+            let message = format!("role name \"{name}\" is reserved");
+            Err(SqlError::new(SqlState::RESERVED_NAME, message).with_detail(detail))
+        }
+        false => Ok(()),
+    }
+}

@@ -1,0 +1,218 @@
+//! What event triggers learn about a DDL command that has run: the rows of `pg_event_trigger_ddl_commands()` and of
+//! `pg_event_trigger_dropped_objects()`. They are derived from the catalogs before and after it. Pure logic, without
+//! I/O.
+
+use std::sync::Arc;
+
+use catalog::{
+    Address, CatalogSnapshot, Table,
+    dependency::{DropClosure, partition_members},
+    descriptor::TEMPORARY,
+    error::SqlResult,
+    oids,
+};
+use pg::{
+    ObjectKind, Rows, Value,
+    ddl::{CommandSubject, DdlCommand, ObjectReference},
+    dependencies::{PG_ATTRDEF, PG_OPFAMILY, PG_POLICY, PG_TRIGGER},
+};
+use system::{
+    access::privileges,
+    object_address::{ObjectIdentity, address_values, identify, resolve},
+};
+
+/// A DDL command that has run.
+pub struct ExecutedCommand {
+    /// The command's tag and names.
+    pub command: DdlCommand,
+    /// True for CREATE OR REPLACE.
+    pub replaces: bool,
+    /// The catalog before the command.
+    pub before: Arc<CatalogSnapshot>,
+    /// The catalog after the command.
+    pub after: Arc<CatalogSnapshot>,
+    /// The ids of the tables, sequences and objects that the transaction has created or changed so far, ascending.
+    pub written: Vec<u32>,
+}
+
+/// The objects that a DDL command has dropped.
+pub struct DroppedObjects {
+    /// The catalog before the command.
+    catalog: Arc<CatalogSnapshot>,
+    /// Each object, with whether the command names it, and whether it has a normal dependency on a dropped object.
+    objects: Vec<(Address, bool, bool)>,
+}
+
+/// The command tag and the object of a row of `pg_event_trigger_ddl_commands()`.
+type Step = (&'static str, Address);
+
+/// Returns an object's schema, with `pg_temp` for a temporary one.
+fn schema_value(schema: Option<&String>) -> Value {
+    schema.map_or(Value::Null, |name| Value::text(if name.starts_with(TEMPORARY) { "pg_temp" } else { name.as_str() }))
+}
+
+impl ExecutedCommand {
+    /// Returns the rows of `pg_event_trigger_ddl_commands()`, with the names that the objects have in `now`. The column
+    /// `command` is NULL, as only C code could read it.
+    pub fn rows(&self, now: &Arc<CatalogSnapshot>) -> SqlResult<Rows> {
+        let row = |address: [Value; 3], tag: &str, kind: String, [schema, identity]: [Value; 2]| -> Vec<Value> {
+            let fields = [Value::text(tag), Value::Text(kind), schema, identity, Value::Bool(false), Value::Null];
+            address.into_iter().chain(fields).collect()
+        };
+        if let CommandSubject::Privileges(kind) = self.command.subject {
+            let nowhere = [Value::Null, Value::Null, Value::Null];
+            return Ok(vec![row(nowhere, self.command.tag, kind.to_owned(), [Value::Null, Value::Null])]);
+        }
+        let mut rows = Rows::new();
+        for (tag, address) in self.steps() {
+            if let (kind, Some(found)) = identify(now, address)? {
+                let names = [schema_value(found.schema.as_ref()), Value::Text(found.text)];
+                rows.push(row(address_values(address), tag, kind, names));
+            }
+        }
+        Ok(rows)
+    }
+
+    fn created(&self) -> impl Iterator<Item = u32> {
+        self.written.iter().copied().filter(|id| !self.before.has(*id))
+    }
+
+    /// Returns the steps in which PostgreSQL runs the command. For example, CREATE TABLE creates the sequences of its
+    /// serial columns first, and its indexes afterwards.
+    fn steps(&self) -> Vec<Step> {
+        let tag = self.command.tag;
+        let own = match &self.command.subject {
+            CommandSubject::Dropped | CommandSubject::Privileges(_) => Vec::new(),
+            CommandSubject::Altered(name) => Vec::from_iter(resolve(&self.before, name).ok().map(|own| (tag, own))),
+            CommandSubject::Created(Some(table)) if tag == "CREATE INDEX" => Vec::from_iter(self.new_index(table)),
+            CommandSubject::Created(name) => self.creation(name.as_ref()),
+        };
+        if !matches!(tag, "CREATE TABLE" | "ALTER TABLE") {
+            return own;
+        }
+        let sequences = Vec::from_iter(self.written.iter().filter_map(|id| self.after.sequence(*id)));
+        let step = |tag: &'static str, id: u32| (tag, Address::relation(oids::of(id)));
+        let new = || sequences.iter().filter(|own| !self.before.has(own.id));
+        let altered =
+            sequences.iter().filter(|now| self.before.sequence(now.id).is_some_and(|old| old.options != now.options));
+        (new().map(|own| step("CREATE SEQUENCE", own.id)))
+            .chain(altered.map(|own| step("ALTER SEQUENCE", own.id)))
+            .chain(own)
+            .chain(new().map(|own| step("ALTER SEQUENCE", own.id)))
+            .collect()
+    }
+
+    fn new_index(&self, table: &ObjectReference) -> Option<Step> {
+        let id = pg::oids::id_of(resolve(&self.after, table).ok()?.oid)?;
+        let (old, now) = self.before.by_id(id).zip(self.after.by_id(id))?;
+        let new =
+            oids::indexes(now).map(|(oid, _)| oid).filter(|oid| oids::indexes(old).all(|(known, _)| known != *oid));
+        new.max().map(|oid| (self.command.tag, Address::relation(oid)))
+    }
+
+    /// Returns the steps of a CREATE. `name` is the object that it may have replaced instead.
+    fn creation(&self, name: Option<&ObjectReference>) -> Vec<Step> {
+        let (tag, after) = (self.command.tag, &self.after);
+        let is_reported = |kind: ObjectKind| match tag {
+            "CREATE SCHEMA" => kind == ObjectKind::Schema,
+            "CREATE EXTENSION" => kind == ObjectKind::Extension,
+            _ => !matches!(kind, ObjectKind::Query | ObjectKind::Condition | ObjectKind::Note),
+        };
+        if let Some(table) = self
+            .created()
+            .find_map(|id| after.by_id(id))
+            .filter(|_| !matches!(tag, "CREATE SCHEMA" | "CREATE EXTENSION"))
+        {
+            return self.table_creation(table);
+        }
+        let is_own = |id: &u32| after.object(*id).map_or(tag == "CREATE SEQUENCE", |object| is_reported(object.kind));
+        let mut ids = Vec::from_iter(self.created().filter(is_own));
+        ids.sort_by_key(|id| after.object(*id).is_some_and(|object| object.kind == ObjectKind::Publication));
+        let mut steps = Vec::new();
+        for addresses in ids.into_iter().filter_map(|id| after.addresses(id).ok()) {
+            // An operator class may bring its own family.
+            let step = |own: &Address| (if own.class == PG_OPFAMILY { "CREATE OPERATOR FAMILY" } else { tag }, *own);
+            steps.extend(addresses.first().map(step));
+        }
+        let name = name.filter(|name| steps.is_empty() && (self.replaces || resolve(&self.before, name).is_err()));
+        if let Some(own) = name.and_then(|name| resolve(after, name).ok()) {
+            // PostgreSQL replaces a view in two steps: first its columns and options, then its query.
+            steps.extend(std::iter::repeat_n((tag, own), if tag == "CREATE VIEW" { 2 } else { 1 }));
+        }
+        steps
+    }
+
+    /// Returns the steps of CREATE TABLE: the table, then the indexes and foreign keys that it has not inherited.
+    fn table_creation(&self, table: &Table) -> Vec<Step> {
+        let members = partition_members(&self.after, table);
+        let is_own = |oid: &u32| members.iter().all(|member| member.own.oid != *oid);
+        let indexes = oids::indexes(table).map(|(oid, _)| oid).filter(is_own);
+        let has_keys = table.foreign_keys.iter().any(|key| is_own(&oids::of(key.id)));
+        std::iter::once((self.command.tag, table.address()))
+            .chain(indexes.map(|oid| ("CREATE INDEX", Address::relation(oid))))
+            .chain(has_keys.then(|| ("ALTER TABLE", table.address())))
+            .collect()
+    }
+
+    /// Returns everything that the command has dropped. `named` are the objects of DROP or DROP OWNED.
+    pub fn dropped(&self, mut named: Vec<Address>) -> DroppedObjects {
+        let (before, after) = (&self.before, &self.after);
+        // A dropped column stays in `pg_attribute` under another name.
+        let identity = |catalog, address: &Address| identify(catalog, *address).ok()?.1.map(|found| found.text);
+        let is_gone = |address: &Address| identity(after, address) != identity(before, address);
+        let parts = self.command.dropped_parts.iter().flat_map(|part| self.with_inherited(part));
+        named.extend(parts.filter_map(|part| resolve(before, &part).ok()).filter(is_gone));
+        if self.command.tag == "ALTER PUBLICATION" {
+            let members = before.of_kind(ObjectKind::PublishedTable).chain(before.of_kind(ObjectKind::PublishedSchema));
+            named.extend(members.filter(|own| !after.has(own.id)).filter_map(|own| own.own_address()));
+        }
+        let objects = match DropClosure::of(before, &named) {
+            Ok(closure) => {
+                let own = closure.addresses().rev().filter(|own| own.column == 0 || !closure.has(own.whole()));
+                own.map(|own| (own, named.contains(&own), closure.is_normal_dependent(own))).collect()
+            }
+            Err(_) => named.iter().map(|own| (*own, true, false)).collect(),
+        };
+        DroppedObjects { catalog: Arc::clone(before), objects }
+    }
+
+    /// Returns the name of a part of a table, and the names of the same part in the table's descendants.
+    fn with_inherited(&self, part: &ObjectReference) -> Vec<ObjectReference> {
+        let table = match &part.names[..] {
+            [table, _] => self.before.resolve(None, table).ok(),
+            [schema, table, _] => self.before.resolve(Some(schema.as_str()), table).ok(),
+            _ => None,
+        };
+        let below = table.into_iter().flat_map(|table| self.before.descendants(table.id)).skip(1);
+        let names =
+            below.filter_map(|own| Some(vec![own.schema.clone(), own.name.clone(), part.names.last()?.clone()]));
+        std::iter::once(part.clone()).chain(names.map(|names| ObjectReference::new(&part.kind, names))).collect()
+    }
+}
+
+impl DroppedObjects {
+    /// Returns true if the command has dropped nothing.
+    pub fn is_empty(&self) -> bool {
+        self.objects.is_empty()
+    }
+
+    /// Returns the rows of `pg_event_trigger_dropped_objects()`.
+    pub fn rows(&self) -> SqlResult<Rows> {
+        let mut rows = Rows::new();
+        for (address, is_original, is_normal) in self.objects.iter().copied() {
+            let (kind, Some(ObjectIdentity { schema, name, text, names, arguments })) =
+                identify(&self.catalog, address)?
+            else {
+                continue;
+            };
+            let is_of_table = matches!(address.class, PG_ATTRDEF | PG_POLICY | PG_TRIGGER);
+            let schema = schema_value(if is_of_table { names.first() } else { schema.as_ref() });
+            let flags = [is_original, is_normal, schema.as_str() == Some("pg_temp")].map(Value::Bool);
+            let name = name.filter(|_| address.column == 0).map_or(Value::Null, Value::Text);
+            let lists = [names, arguments].map(|list| privileges::array(list.into_iter()));
+            let fields = [Value::Text(kind), schema, name, Value::Text(text)];
+            rows.push(address_values(address).into_iter().chain(flags).chain(fields).chain(lists).collect());
+        }
+        Ok(rows)
+    }
+}

@@ -1,0 +1,164 @@
+//! Creates exclusion constraints (manual, CREATE TABLE, EXCLUDE). Such a constraint is an expression index with an
+//! operator for each key. [`table::constraint::exclusion`] enforces it.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, Table, TableDescriptor,
+    descriptor::{ExpressionIndex, MAX_KEY_COLUMNS},
+    error::{SqlError, SqlResult, SqlState},
+    store,
+    types::PgType,
+};
+use gateway::Gateway;
+use kv::Txn;
+use pg::{
+    ddl::{Constraint, CreateIndex},
+    exclusion::{Element, METHODS},
+};
+use table::{constraint::exclusion::ExclusionSearch, expression::Expression, write::Target};
+
+use super::DdlTransaction;
+use crate::{
+    PendingDdl,
+    index::{expression_index, index_classes},
+};
+
+/// Adds the exclusion constraints among `constraints` to the new table with this id. Identical ones are added once,
+/// under the first name that one of them has.
+pub async fn add_declared(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    (id, constraints): (u32, &[Constraint]),
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let mut distinct: Vec<CreateIndex> = Vec::new();
+    for constraint in constraints {
+        let Constraint::Exclusion(create) = constraint else { continue };
+        let is_same = |known: &CreateIndex| CreateIndex { name: create.name.clone(), ..known.clone() } == **create;
+        match distinct.iter().position(is_same) {
+            Some(at) => distinct[at].name = distinct[at].name.take().or_else(|| create.name.clone()),
+            None => distinct.push(CreateIndex::clone(create)),
+        }
+    }
+    for create in &distinct {
+        let table = pending.catalog.by_id(id).cloned().ok_or_else(|| SqlError::internal("a new table is missing"))?;
+        add(gateway, pending, &table, create, transaction).await?;
+    }
+    Ok(())
+}
+
+/// Adds an exclusion constraint to a table and builds its index. Fails with 23P01 if existing rows conflict.
+pub async fn add(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    table: &Table,
+    create: &CreateIndex,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    if table.family.partitioned_by.is_some() {
+        let message = "exclusion constraints are not supported on partitioned tables";
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    check_method(&pending.catalog, create)?;
+    check_columns(table, create)?;
+    match &create.name {
+        Some(name) if pending.catalog.has_relation(&table.schema, name) => return Err(store::duplicate_relation(name)),
+        Some(name) if table.has_constraint(name) => {
+            let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
+            return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
+        }
+        _ => {}
+    }
+    let id = gateway.new_ids(1).await?;
+    Box::pin(expression_index::create(gateway, pending, table, (create, id), transaction)).await?;
+    let target = Target::new(Arc::clone(pending.catalog.by_id(table.id).unwrap_or(table)));
+    let reader = transaction.reader(gateway, &[table]).await?;
+    transaction.guard.run(validate(&reader, &pending.catalog, (&target, Some(id)), transaction)).await
+}
+
+/// Validates the rows that `txn` sees against the table's exclusion constraints, or only against the one with the index
+/// id `only`. Fails with 23P01 for a conflict.
+pub async fn validate(
+    txn: &Txn,
+    catalog: &CatalogSnapshot,
+    (target, only): (&Target, Option<u32>),
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    for index in &target.indexes {
+        if index.exclusion().is_some() && only.is_none_or(|id| id == index.descriptor.id) {
+            let search = ExclusionSearch { target, index, evaluator: &transaction.evaluator };
+            Box::pin(search.validate(txn, catalog, &transaction.settings)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Fails with 0A000 for a clause that the access method does not support, and with 42704 for an unknown method.
+fn check_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> SqlResult<()> {
+    let method = create.method.as_str();
+    let refused = match method {
+        "hash" if !create.included.is_empty() => "included columns",
+        "hash" | "spgist" if create.keys.len() > 1 => "multicolumn indexes",
+        _ if !METHODS.contains(&method) => {
+            expression_index::access_method(catalog, create)?;
+            "exclusion constraints"
+        }
+        "btree" => return Ok(()),
+        _ if create.keys.iter().any(|key| key.descending) => "ASC/DESC options",
+        _ if create.keys.iter().any(|key| key.nulls_first) => "NULLS FIRST/LAST options",
+        _ => return Ok(()),
+    };
+    let message = format!("access method \"{method}\" does not support {refused}");
+    Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+}
+
+/// Fails with 42703 for an unknown column, with 0A000 for a system column, and with 54011 for too many columns.
+fn check_columns(table: &TableDescriptor, create: &CreateIndex) -> SqlResult<()> {
+    if create.keys.len() + create.included.len() > MAX_KEY_COLUMNS {
+        let message = format!("cannot use more than {MAX_KEY_COLUMNS} columns in an index");
+        return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
+    }
+    let mut named = create.keys.iter().filter_map(|key| key.column()).chain(create.included.iter().map(String::as_str));
+    match named.find(|name| table.place_of(name).is_err()) {
+        None => Ok(()),
+        Some("ctid" | "tableoid" | "xmin" | "xmax" | "cmin" | "cmax") => {
+            Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "index creation on system columns is not supported"))
+        }
+        Some(name) => {
+            Err(SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" named in key does not exist")))
+        }
+    }
+}
+
+/// Checks the operators and the predicate of a new exclusion constraint, whose expressions are bound. Removes the
+/// operator classes that are the default for their keys, as PostgreSQL does not show them. Does nothing for another
+/// index.
+pub(crate) fn resolve(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &mut CreateIndex) -> SqlResult<()> {
+    let Some(exclusion) = &create.exclusion else { return Ok(()) };
+    for (key, operator) in create.keys.iter_mut().zip(&exclusion.operators) {
+        let of = Expression::described(&key.expr.text, table, catalog)?.0.pg_type.oid();
+        let found = catalog.class_of_key(&create.method, of, key.class.as_ref())?;
+        Element { of, class: found.class, operator }.check()?;
+        index_classes::check_equality(true, found, of)?;
+        index_classes::store(key, found);
+    }
+    match create.predicate.as_deref().map(|text| Expression::described(text, table, catalog)).transpose()? {
+        Some((of, _)) if of.pg_type != PgType::Bool => {
+            let message = format!("argument of WHERE must be type boolean, not type {}", of.pg_type.sql_name());
+            Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks the operators of an index's exclusion constraint again, after the type of a key has changed.
+pub(crate) fn check_retyped(catalog: &CatalogSnapshot, index: &ExpressionIndex) -> SqlResult<()> {
+    let Some(exclusion) = index.exclusion_clause() else { return Ok(()) };
+    for ((key, clauses), operator) in index.keys.iter().zip(index.clauses().keys).zip(&exclusion.operators) {
+        let of = key.column_type.pg_type.oid();
+        let class = catalog.class_of_stored_key(index.method(), of, clauses.class.as_ref())?.class;
+        Element { of, class, operator }.check()?;
+    }
+    Ok(())
+}

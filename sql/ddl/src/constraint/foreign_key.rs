@@ -1,0 +1,425 @@
+//! FOREIGN KEY in CREATE and ALTER TABLE.
+//!
+//! A constraint is added while both tables are locked against writers. So every writer that used the old schema has
+//! ended, and every later writer enforces the constraint.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use catalog::{
+    CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
+    annotation::{AnnotationKind, WHOLE},
+    descriptor::{MAX_KEY_COLUMNS, PRIMARY_INDEX},
+    error::{SqlError, SqlResult, SqlState},
+    foreign_key::Action,
+    types::PgType,
+};
+use gateway::Gateway;
+use pg::{CastContext, ddl::ForeignKeyClause};
+
+use super::{DdlTransaction, validate};
+use crate::{PendingDdl, index::joined};
+
+/// Returns the table that a foreign key of `child` references, which may be `child` itself. Fails with 42P01 if there
+/// is none.
+fn parent_of<'a>(
+    catalog: &'a CatalogSnapshot,
+    child: &'a TableDescriptor,
+    said: &ForeignKeyClause,
+) -> SqlResult<&'a TableDescriptor> {
+    let schema = said.parent.schema.as_deref();
+    if said.parent.name == child.name && schema.is_none_or(|schema| schema == child.schema) {
+        return Ok(child);
+    }
+    catalog.resolve(schema, &said.parent.name).map(|table| &**table)
+}
+
+/// Builds the descriptor of a new foreign key of `child`. `taken` are the names of other constraints that are being
+/// added.
+pub fn described(
+    catalog: &CatalogSnapshot,
+    child: &TableDescriptor,
+    said: &ForeignKeyClause,
+    id: u32,
+    taken: &[String],
+) -> SqlResult<ForeignKeyDescriptor> {
+    let parent = parent_of(catalog, child, said)?;
+    let columns = positions(child, &said.columns)?;
+    let (referenced, index) = match said.referenced.is_empty() {
+        true if parent.primary_key.is_some() => (parent.key.clone(), PRIMARY_INDEX),
+        true if parent.has_primary_key() => return Err(never_sure(parent, "primary key")),
+        true => {
+            let message = format!("there is no primary key for referenced table \"{}\"", parent.name);
+            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+        }
+        false => {
+            let referenced = positions(parent, &said.referenced)?;
+            if (1..referenced.len()).any(|at| referenced[..at].contains(&referenced[at])) {
+                let message = "foreign key referenced-columns list must not contain duplicates";
+                return Err(SqlError::new(SqlState::INVALID_FOREIGN_KEY, message));
+            }
+            let index = unique_index(parent, &referenced);
+            (referenced, index?)
+        }
+    };
+    if columns.len() != referenced.len() {
+        let message = "number of referencing and referenced columns for foreign key disagree";
+        return Err(SqlError::new(SqlState::INVALID_FOREIGN_KEY, message));
+    }
+    let name = named(catalog, child, said.name.as_ref(), &columns, taken)?;
+    for (own, other) in columns.iter().zip(&referenced) {
+        check_types(&name, (child, *own), (parent, *other))?;
+    }
+    check_persistence(child, parent)?;
+    if columns.iter().any(|at| child.columns[*at].generated.is_some()) {
+        check_not_assigned(said)?;
+    }
+    Ok(ForeignKeyDescriptor {
+        id,
+        name,
+        set_on_delete: set_on_delete(child, said)?,
+        columns,
+        parent: parent.id,
+        referenced,
+        index,
+        match_full: said.match_full,
+        on_update: said.on_update,
+        on_delete: said.on_delete,
+        deferral: said.deferral,
+        validated: true,
+    })
+}
+
+fn is_unlogged(table: &TableDescriptor) -> bool {
+    table.annotation(AnnotationKind::Unlogged, WHOLE).is_some()
+}
+
+/// Fails with 42P16 if the rows of `parent` may vanish before those of `child`, or only one table is temporary.
+fn check_persistence(child: &TableDescriptor, parent: &TableDescriptor) -> SqlResult<()> {
+    let (own, allowed, is_allowed) = match (child.is_temporary(), is_unlogged(child)) {
+        (true, _) => ("temporary", "temporary", parent.is_temporary()),
+        (_, true) => ("unlogged", "permanent or unlogged", !parent.is_temporary()),
+        _ => ("permanent", "permanent", !parent.is_temporary() && !is_unlogged(parent)),
+    };
+    let message = format!("constraints on {own} tables may reference only {allowed} tables");
+    if is_allowed { Ok(()) } else { Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)) }
+}
+
+/// Fails with 42P16 if SET UNLOGGED, or else SET LOGGED, would make a logged table reference an unlogged one, and for a
+/// temporary table.
+pub(crate) fn check_logging(catalog: &CatalogSnapshot, table: &TableDescriptor, unlogged: bool) -> SqlResult<()> {
+    let (others, to, from) = match unlogged {
+        true => (table.family.referrers.clone(), "unlogged", "logged"),
+        false => (Vec::from_iter(table.foreign_keys.iter().map(|key| key.parent)), "logged", "unlogged"),
+    };
+    let mut others = others.into_iter().filter(|id| *id != table.id).filter_map(|id| catalog.by_id(id));
+    let name = &table.name;
+    let message = match others.find(|other| is_unlogged(other) != unlogged) {
+        _ if table.is_temporary() => format!("cannot change logged status of table \"{name}\" because it is temporary"),
+        Some(other) if is_unlogged(table) != unlogged => {
+            format!("could not change table \"{name}\" to {to} because it references {from} table \"{}\"", other.name)
+        }
+        _ => return Ok(()),
+    };
+    Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message))
+}
+
+/// Fails with 42601 if an action would assign to the referencing columns, of which one is generated.
+fn check_not_assigned(said: &ForeignKeyClause) -> SqlResult<()> {
+    let event = match (said.on_update, said.on_delete) {
+        (Action::Cascade | Action::SetNull | Action::SetDefault, _) => "UPDATE",
+        (_, Action::SetNull | Action::SetDefault) => "DELETE",
+        _ => return Ok(()),
+    };
+    Err(SqlError::syntax(format!("invalid ON {event} action for foreign key constraint containing generated column")))
+}
+
+/// Returns error 55000 for ALTER CONSTRAINT of the constraint `name` of `table`, which derives from `key` of `root`.
+pub(crate) fn not_alterable((table, name): (&Table, &str), (root, key): (&Table, &ForeignKeyDescriptor)) -> SqlError {
+    let message = format!("cannot alter constraint \"{name}\" on relation \"{}\"", table.name);
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_detail(format!(
+            "Constraint \"{name}\" is derived from constraint \"{}\" of relation \"{}\".",
+            key.name, root.name
+        ))
+        .with_hint("You may alter the constraint it derives from, instead.")
+}
+
+fn set_on_delete(child: &TableDescriptor, said: &ForeignKeyClause) -> SqlResult<Vec<usize>> {
+    positions(child, &said.set_on_delete)?;
+    if let Some(other) = said.set_on_delete.iter().find(|name| !said.columns.contains(name)) {
+        let message = format!("column \"{other}\" referenced in ON DELETE SET action must be part of foreign key");
+        return Err(SqlError::new(SqlState("42P10"), message));
+    }
+    Ok((0..said.columns.len()).filter(|place| said.set_on_delete.contains(&said.columns[*place])).collect())
+}
+
+fn positions(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<usize>> {
+    if names.len() > MAX_KEY_COLUMNS {
+        let message = format!("cannot have more than {MAX_KEY_COLUMNS} keys in a foreign key");
+        return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
+    }
+    if names.iter().any(|name| crate::table::column::is_system(name)) {
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "system columns cannot be used in foreign keys"));
+    }
+    let position = |name: &String| {
+        let at = table.position(name).filter(|at| !table.columns[*at].hidden);
+        at.ok_or_else(|| {
+            let message = format!("column \"{name}\" referenced in foreign key constraint does not exist");
+            SqlError::new(SqlState::UNDEFINED_COLUMN, message)
+        })
+    };
+    names.iter().map(position).collect()
+}
+
+/// Returns error 55000 for a reference to a deferrable key, whose temporary duplicates would make the parent row
+/// ambiguous.
+fn never_sure(parent: &TableDescriptor, kind: &str) -> SqlError {
+    let message = format!("cannot use a deferrable {kind} for referenced table \"{}\"", parent.name);
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
+
+/// Returns the non-deferrable unique index on these columns. Fails with 42830 if there is none, or 55000 if it is
+/// deferrable.
+fn unique_index(parent: &TableDescriptor, columns: &[usize]) -> SqlResult<u32> {
+    parent.unique_index(columns).ok_or_else(|| {
+        match parent.public_indexes().any(|index| index.unique && index.is_over(columns)) {
+            true => never_sure(parent, "unique constraint"),
+            false => catalog::snapshot::links::no_unique_index(parent),
+        }
+    })
+}
+
+fn named(
+    catalog: &CatalogSnapshot,
+    child: &TableDescriptor,
+    said: Option<&String>,
+    columns: &[usize],
+    taken: &[String],
+) -> SqlResult<String> {
+    match said {
+        Some(name) if child.has_constraint(name) || taken.contains(name) => {
+            let message = format!("constraint \"{name}\" for relation \"{}\" already exists", child.name);
+            Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message))
+        }
+        Some(name) => Ok(name.clone()),
+        None => {
+            let mut taken = taken.to_vec();
+            taken.extend(child.checks.iter().map(|check| check.name.clone()));
+            taken.extend(child.foreign_keys.iter().map(|key| key.name.clone()));
+            Ok(catalog.free_name(&child.schema, [&child.name, &joined(child, columns)], "fkey", &taken))
+        }
+    }
+}
+
+/// Returns whether the types of a referencing and a referenced column are equal or both character strings, or
+/// whether an integer references an integer or a `numeric`.
+fn is_alike(from: PgType, to: PgType) -> bool {
+    let texts = |pg_type: PgType| matches!(pg_type, PgType::Text | PgType::Varchar | PgType::Bpchar);
+    from == to || (from.is_integer() && (to.is_integer() || to == PgType::Numeric)) || (texts(from) && texts(to))
+}
+
+/// Returns whether a foreign key of `child` converts between types that are not [alike](is_alike).
+pub(crate) fn is_mixed(catalog: &CatalogSnapshot, child: &TableDescriptor, key: &ForeignKeyDescriptor) -> bool {
+    let of = |table: &TableDescriptor, at: usize| table.columns[at].column_type.pg_type.below_domains();
+    catalog.by_id(key.parent).is_some_and(|parent| {
+        key.columns.iter().zip(&key.referenced).any(|(own, other)| !is_alike(of(child, *own), of(parent, *other)))
+    })
+}
+
+/// Returns whether each value of either type equals at most one of the other, whatever the session's settings are.
+/// Foreign keys need that, because they convert a value and then search for it.
+fn converts_exactly(from: PgType, to: PgType) -> bool {
+    use catalog::types::PgType::{Date, Float4, Float8, Int2, Int4, Name, Other, Text, Timestamp, Varchar};
+    use pg::oid::{BIT, CIDR, INET, VARBIT};
+    matches!(
+        (from, to),
+        (Int2 | Float8, Float4)
+            | (Int2 | Int4 | Float4, Float8)
+            | (Date, Timestamp)
+            | (Timestamp, Date)
+            | (Name, Text | Varchar)
+            | (Text, Name)
+    ) || matches!((from, to), (Other(CIDR | INET), Other(CIDR | INET)) | (Other(BIT | VARBIT), Other(BIT | VARBIT)))
+}
+
+/// Fails with 42804 if the referencing and the referenced column have incompatible types, and with 0A000 if comparing
+/// them rounds or depends on the time zone.
+fn check_types(name: &str, own: (&TableDescriptor, usize), other: (&TableDescriptor, usize)) -> SqlResult<()> {
+    let [own, other] = [own, other].map(|(table, at)| &table.columns[at]);
+    let [a, b] = [own, other].map(|column| column.column_type.pg_type);
+    let [from, to] = [a, b].map(PgType::below_domains);
+    if is_alike(from, to) || converts_exactly(from, to) {
+        return Ok(());
+    }
+    let is_time = |of: PgType| matches!(of, PgType::Date | PgType::Timestamp | PgType::TimestampTz);
+    if (is_time(from) && is_time(to)) || pg::Builtin::cast(from.oid(), (to.oid(), -1), CastContext::Implicit).is_some()
+    {
+        return Err(SqlError::unsupported(format!("a foreign key from {} to {}", a.sql_name(), b.sql_name())));
+    }
+    let message = format!("foreign key constraint \"{name}\" cannot be implemented");
+    Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message).with_detail(format!(
+        "Key columns \"{}\" and \"{}\" are of incompatible types: {} and {}.",
+        own.name,
+        other.name,
+        a.sql_name(),
+        b.sql_name()
+    )))
+}
+
+/// Adds `child` to the list of referencing tables in each table that its foreign keys reference.
+pub fn link(pending: &mut PendingDdl, child: &TableDescriptor) {
+    let parents: BTreeSet<u32> = child.foreign_keys.iter().map(|key| key.parent).collect();
+    for parent in parents.into_iter().filter(|parent| *parent != child.id) {
+        let Some(table) = pending.catalog.by_id(parent) else { continue };
+        let mut new = next(table);
+        if !new.family.referrers.contains(&child.id) {
+            new.family.referrers.push(child.id);
+        }
+        pending.put(Arc::new(new));
+    }
+}
+
+/// Returns a copy of the descriptor with its version incremented.
+pub fn next(table: &TableDescriptor) -> TableDescriptor {
+    TableDescriptor { version: table.version + 1, ..table.clone() }
+}
+
+/// Runs ALTER TABLE … ADD FOREIGN KEY. Unless `unchecked`, fails with 23503 if an existing row has no parent.
+pub async fn add(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    child: &Table,
+    said: &ForeignKeyClause,
+    (unchecked, transaction): (bool, &DdlTransaction<'_>),
+) -> SqlResult<()> {
+    let id = gateway.new_ids(1).await?;
+    let key = ForeignKeyDescriptor { validated: !unchecked, ..described(&pending.catalog, child, said, id, &[])? };
+    if unchecked && child.family.partitioned_by.is_some() {
+        let message = format!(
+            "cannot add NOT VALID foreign key on partitioned table \"{}\" referencing relation \"{}\"",
+            child.name, said.parent.name
+        );
+        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
+            .with_detail("This feature is not yet supported on partitioned tables."));
+    }
+    put(gateway, pending, child, key, transaction).await
+}
+
+/// Copies a partitioned table's foreign key to a partition that has no equivalent one. Fails with 23503 if a row
+/// violates it.
+pub async fn inherit(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    (partition, table): (&Table, &Table),
+    key: &ForeignKeyDescriptor,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    if partition.foreign_keys.iter().any(|own| own.validated && own.is_like((partition, table), key)) {
+        return Ok(());
+    }
+    let columns = positions(partition, &Vec::from_iter(key.columns.iter().map(|at| table.columns[*at].name.clone())))?;
+    let name = match partition.has_constraint(&key.name) {
+        true => named(&pending.catalog, partition, None, &columns, &[])?,
+        false => key.name.clone(),
+    };
+    let id = gateway.new_ids(1).await?;
+    put(gateway, pending, partition, ForeignKeyDescriptor { id, name, columns, ..key.clone() }, transaction).await
+}
+
+async fn put(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    child: &Table,
+    key: ForeignKeyDescriptor,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    if key.validated {
+        validate::foreign_key((gateway, transaction), &pending.catalog, child, &key).await?;
+    }
+    let mut new = next(child);
+    if key.parent == child.id && !new.family.referrers.contains(&child.id) {
+        new.family.referrers.push(child.id);
+    }
+    new.foreign_keys.push(key);
+    link(pending, &new);
+    pending.put(Arc::new(new));
+    Ok(())
+}
+
+/// Removes the foreign keys with the ids `gone` from the table `child`. Also removes `child` from the `referrers` list
+/// of each table that it no longer references.
+pub fn remove(pending: &mut PendingDdl, child: u32, gone: &[u32]) {
+    let Some(table) = pending.catalog.by_id(child) else { return };
+    let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
+    let (removed, kept) = new.foreign_keys.into_iter().partition(|key| gone.contains(&key.id));
+    new.foreign_keys = kept;
+    let removed: Vec<ForeignKeyDescriptor> = removed;
+    let parents: BTreeSet<u32> = removed.iter().map(|key| key.parent).collect();
+    let lost = |parent: &u32| !new.foreign_keys.iter().any(|key| key.parent == *parent);
+    let lost: Vec<u32> = parents.into_iter().filter(lost).collect();
+    if lost.contains(&child) {
+        new.family.referrers.retain(|known| *known != child);
+    }
+    pending.put(Arc::new(new));
+    for parent in lost.into_iter().filter(|parent| *parent != child) {
+        let Some(table) = pending.catalog.by_id(parent) else { continue };
+        let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
+        new.family.referrers.retain(|known| *known != child);
+        pending.put(Arc::new(new));
+    }
+}
+
+/// Returns the table, id and name of each foreign key that references `parent`. If `index` is given, returns only the
+/// foreign keys that rely on that unique index.
+pub fn on_table(catalog: &CatalogSnapshot, parent: &TableDescriptor, index: Option<u32>) -> Vec<(Table, u32, String)> {
+    let leans = |key| index.is_none_or(|index| catalog.key_within(key, parent).is_ok_and(|key| key.index == index));
+    let keys = catalog.keys_on(parent).into_iter().filter(|(_, key)| leans(key));
+    keys.map(|(child, key)| (Arc::clone(child), key.id, key.name.clone())).collect()
+}
+
+/// After a DDL statement, recomputes for each changed table the list of tables whose foreign keys reference it. A
+/// foreign key to a partitioned table also counts as referencing each of its current partitions.
+pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    let changed = pending.tables_since(before).flat_map(|table| catalog.with_partitions(table.id));
+    for table in BTreeSet::from_iter(changed.map(|table| table.id)).into_iter().filter_map(|id| catalog.by_id(id)) {
+        let mut referrers = Vec::new();
+        for (child, key) in catalog.upwards(table.id).flat_map(|above| catalog.keys_on(above)) {
+            catalog.key_within(key, table)?;
+            if !referrers.contains(&child.id) {
+                referrers.push(child.id);
+            }
+        }
+        if referrers != table.family.referrers {
+            let mut new = next(table);
+            new.family.referrers = referrers;
+            pending.put(Arc::new(new));
+        }
+    }
+    Ok(())
+}
+
+/// Rechecks the foreign keys from and to a column whose type has changed. Fails with 42804 or 23503.
+pub async fn check_retyped(
+    place: (&Gateway, &DdlTransaction<'_>),
+    catalog: &CatalogSnapshot,
+    table: u32,
+    column: &str,
+) -> SqlResult<()> {
+    for table in catalog.descendants(table) {
+        let Some(at) = table.position(column) else { continue };
+        let mut keys = catalog.keys_on(table);
+        keys.retain(|(_, key)| key.parent == table.id && key.referenced.contains(&at));
+        keys.extend(table.foreign_keys.iter().filter(|key| key.columns.contains(&at)).map(|key| (table, key)));
+        for (child, key) in keys {
+            let Some(parent) = catalog.by_id(key.parent) else { continue };
+            for (own, other) in key.columns.iter().zip(&key.referenced) {
+                check_types(&key.name, (child, *own), (parent, *other))?;
+            }
+            if key.validated {
+                validate::foreign_key(place, catalog, child, key).await?;
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,256 @@
+//! ALTER TABLE … ADD and VALIDATE CONSTRAINT.
+
+pub(crate) mod check;
+pub(crate) mod exclusion;
+pub mod foreign_key;
+pub(crate) mod primary_key;
+pub(crate) mod validate;
+
+use std::{sync::Arc, time::Duration};
+
+use catalog::{
+    Table, TableDescriptor,
+    descriptor::CheckDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+    foreign_key::Deferral,
+    store::{self, rows_of},
+    types::FormatSettings,
+};
+use gateway::{Gateway, cancel::StatementGuard};
+use kv::Txn;
+use pg::ddl::{CheckClause, Constraint, KeyClause};
+use proto::Timestamp;
+use table::expression::{Check, SharedEvaluator};
+
+use super::{PendingDdl, index};
+use crate::table::create_table::{self, Key};
+
+/// The transaction that a change of the schema is part of.
+pub struct DdlTransaction<'a> {
+    /// Computes defaults, constraints and index keys for the stored rows.
+    pub evaluator: SharedEvaluator<'a>,
+    /// Whether this statement is the transaction's only one.
+    pub single: bool,
+    /// The session's KV transaction; `None` if it has not begun yet.
+    pub txn: Option<Txn>,
+    /// The transaction's read timestamp under REPEATABLE READ or SERIALIZABLE, once it is fixed.
+    pub snapshot: Option<Timestamp>,
+    /// The session's time zone and styles, and the transaction's start time. Computed column values depend on them.
+    pub settings: FormatSettings,
+    /// `lock_timeout`, which applies to each lock wait; `None` means no limit.
+    pub lock_timeout: Option<Duration>,
+    /// Interrupts the statement during long scans and writes.
+    pub guard: StatementGuard,
+    /// The session's shared state, through which index builds and table rewrites report their progress.
+    pub backend: Arc<gateway::backend::Backend>,
+    /// The postponed ACCESS EXCLUSIVE lock of an online table rewrite. Other sessions can write to the table until the
+    /// rewrite takes this lock, near its end.
+    pub late_lock: Option<crate::table::rewrite::LateLock>,
+    /// Called with a table's id before its rows are read, to fire the event `table_rewrite`.
+    pub before_scan: &'a (dyn Fn(u32) -> SqlResult<()> + Sync),
+}
+
+impl DdlTransaction<'_> {
+    /// Returns a transaction that sees all committed rows of these tables and this transaction's own changes. The
+    /// caller must have blocked other writers.
+    pub async fn reader(&self, gateway: &Gateway, tables: &[&TableDescriptor]) -> SqlResult<Txn> {
+        tables.iter().try_for_each(|table| (self.before_scan)(table.id))?;
+        let written = |table: &&&TableDescriptor| {
+            let range = rows_of(table.storage_id);
+            self.txn.as_ref().is_some_and(|txn| txn.may_have_written(&range))
+        };
+        match (&self.txn, tables.iter().find(written)) {
+            (Some(txn), Some(_)) => Ok(txn.at_fresh_snapshot()),
+            _ => Ok(gateway.client().begin().await?),
+        }
+    }
+}
+
+/// Runs ALTER TABLE … ADD CONSTRAINT for a primary key, a unique or exclusion constraint, a foreign key or a CHECK.
+pub async fn add(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    table: &Table,
+    constraint: &Constraint,
+    (not_valid, transaction): (bool, &DdlTransaction<'_>),
+) -> SqlResult<()> {
+    match constraint {
+        Constraint::Key(key @ KeyClause { using_index: Some(index), .. }) => {
+            add_using(gateway, pending, table, (key, index), transaction).await
+        }
+        Constraint::Key(key) if key.primary => {
+            key.columns.iter().try_for_each(|name| table.place_of(name).map(drop))?;
+            primary_key::add_key(gateway, pending, table, create_table::read_key(key, &table.columns)?, transaction)
+                .await
+        }
+        Constraint::Key(key) => {
+            index::add(gateway, pending, table, index::read_unique(key, &table.columns)?, transaction).await
+        }
+        Constraint::Exclusion(create) => exclusion::add(gateway, pending, table, create, transaction).await,
+        Constraint::ForeignKey(key) => foreign_key::add(gateway, pending, table, key, (not_valid, transaction)).await,
+        Constraint::Check(check) => add_check(gateway, pending, table, check.clone(), (not_valid, transaction)).await,
+    }
+}
+
+/// Runs ADD CONSTRAINT … USING INDEX. A primary key rewrites the table; a deferrable constraint rebuilds the index.
+async fn add_using(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    table: &Table,
+    (key, old): (&KeyClause, &str),
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let (name, primary, deferral) = (key.name.as_deref().unwrap_or(old).to_owned(), key.primary, key.deferral);
+    let unfit = |message: String| {
+        Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
+            .with_detail("Cannot create a primary key or unique constraint using such an index."))
+    };
+    let found = match table.public_indexes().find(|index| index.name == old) {
+        _ if table.family.partitioned_by.is_some() => {
+            let message = "ALTER TABLE / ADD CONSTRAINT USING INDEX is not supported on partitioned tables";
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        _ if !table.has_index(old) => {
+            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("index \"{old}\" does not exist")));
+        }
+        _ if table.has_constraint(old) => {
+            return Err(SqlError::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                format!("index \"{old}\" is already associated with a constraint"),
+            ));
+        }
+        _ if table.index_id(old).is_some_and(|id| !table.is_valid_index(id)) => {
+            return Err(SqlError::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                format!("index \"{old}\" is not valid"),
+            ));
+        }
+        Some(index) if !index.unique => return unfit(format!("\"{old}\" is not a unique index")),
+        Some(index) if index.columns.iter().all(|column| !column.descending && !column.nulls_first) => index,
+        _ => return unfit(format!("index \"{old}\" is not a valid index of all rows by plain columns")),
+    };
+    if name != old && (pending.catalog.has_relation(&table.schema, &name) || table.has_constraint(&name)) {
+        return Err(store::duplicate_relation(&name));
+    }
+    if !primary && deferral == Deferral::Never {
+        let mut new = foreign_key::next(table);
+        new.indexes
+            .iter_mut()
+            .filter(|index| index.id == found.id)
+            .for_each(|index| (index.constraint, index.name) = (true, name.clone()));
+        pending.put(Arc::new(new));
+        return Ok(());
+    }
+    let is_attached = catalog::dependency::index_links(&pending.catalog, table).iter().any(|link| link.own == found.id);
+    if is_attached || !foreign_key::on_table(&pending.catalog, table, Some(found.id)).is_empty() {
+        return Err(SqlError::unsupported(
+            "PRIMARY KEY or a deferrable constraint USING an index that a foreign key or a partitioned index uses",
+        ));
+    }
+    let hints = table.annotations(catalog::annotation::AnnotationKind::Parameters, found.id);
+    let hints = Vec::from_iter(hints.map(str::to_owned));
+    index::remove(pending, table, found.id);
+    let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(table));
+    let (name, columns) = (Some(name), found.columns.iter().map(|column| column.at).collect());
+    let (included, nulls_distinct, hash_shards) = (found.included.clone(), found.nulls_distinct, found.hash_shards);
+    if primary {
+        let key = Key { name, columns, deferral, hash_shards, included, hints };
+        return primary_key::add_key(gateway, pending, &table, key, transaction).await;
+    }
+    let unique = index::UniqueClause { name, columns, included, nulls_distinct, deferral, primary, hash_shards, hints };
+    index::add(gateway, pending, &table, unique, transaction).await
+}
+
+/// Fails with 23514 for a row that breaks a CHECK.
+async fn check_rows(
+    gateway: &Gateway,
+    pending: &PendingDdl,
+    table: &Table,
+    (check, transaction): (&CheckDescriptor, &DdlTransaction<'_>),
+) -> SqlResult<()> {
+    let reader = transaction.reader(gateway, &[table]).await?;
+    transaction
+        .guard
+        .run(validate::check(
+            &reader,
+            table,
+            &Check::new(&pending.catalog.saying(table, &check.expr), check),
+            transaction.evaluator,
+        ))
+        .await
+}
+
+async fn add_check(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    table: &Table,
+    said: CheckClause,
+    (not_valid, transaction): (bool, &DdlTransaction<'_>),
+) -> SqlResult<()> {
+    let id = gateway.new_ids(1).await?;
+    let taken: Vec<String> = names_of(table);
+    let described = CheckDescriptor { not_valid, ..check::described(pending, table, said, id, &taken)? };
+    if !not_valid {
+        check_rows(gateway, pending, table, (&described, transaction)).await?;
+    }
+    let mut new = foreign_key::next(table);
+    new.checks.push(described);
+    new.checks.sort_by(|a, b| a.name.cmp(&b.name));
+    pending.put(Arc::new(new));
+    Ok(())
+}
+
+pub(crate) fn names_of(table: &TableDescriptor) -> Vec<String> {
+    let checks = table.checks.iter().map(|check| &check.name);
+    let keys = table.foreign_keys.iter().map(|key| &key.name);
+    let indexes = table.indexes.iter().filter(|index| index.constraint).map(|index| &index.name);
+    let indexes = indexes.chain(table.exclusions().map(|(index, _)| &index.name));
+    checks.chain(keys).chain(indexes).chain(&table.primary_key).cloned().collect()
+}
+
+/// Returns error 42704 for an unknown constraint.
+pub(crate) fn unknown(table: &TableDescriptor, name: &str) -> SqlError {
+    SqlError::new(
+        SqlState::UNDEFINED_OBJECT,
+        format!("constraint \"{name}\" of relation \"{}\" does not exist", table.name),
+    )
+}
+
+/// Runs VALIDATE CONSTRAINT. Writers already enforce the constraint, so they are not blocked.
+pub async fn validate(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    table: &Table,
+    (name, transaction): (&str, &DdlTransaction<'_>),
+) -> SqlResult<()> {
+    let declared =
+        crate::partition::partition_constraint::key_of(&pending.catalog, table, name).map(|key| key.name.clone());
+    let name = declared.as_deref().unwrap_or(name);
+    let Some(key) = table.foreign_keys.iter().find(|key| key.name == name) else {
+        if let Some(at) = table.checks.iter().position(|check| check.name == name) {
+            if table.checks[at].not_valid {
+                check_rows(gateway, pending, table, (&table.checks[at], transaction)).await?;
+                let mut new = foreign_key::next(table);
+                new.checks[at].not_valid = false;
+                pending.put(Arc::new(new));
+            }
+            return Ok(());
+        }
+        if table.has_constraint(name) {
+            let message = format!(
+                "constraint \"{name}\" of relation \"{}\" is not a foreign key or check constraint",
+                table.name
+            );
+            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
+        return Err(unknown(table, name));
+    };
+    if key.validated {
+        return Ok(());
+    }
+    validate::foreign_key((gateway, transaction), &pending.catalog, table, key).await?;
+    let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
+    new.foreign_keys.iter_mut().filter(|known| known.name == name).for_each(|known| known.validated = true);
+    pending.put(Arc::new(new));
+    Ok(())
+}

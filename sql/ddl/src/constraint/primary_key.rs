@@ -1,0 +1,72 @@
+//! Adding and dropping the primary key of an existing table. Both give its rows new keys ([`crate::table::rewrite`]).
+
+use std::sync::Arc;
+
+use catalog::{
+    Table,
+    annotation::{AnnotationKind, WHOLE},
+    error::SqlResult,
+    oids,
+};
+use gateway::Gateway;
+
+use super::{DdlTransaction, foreign_key};
+use crate::{
+    PendingDdl, index,
+    table::{
+        create_table::{self, Key},
+        rewrite::{Rewrite, Source, rewrite},
+    },
+};
+
+/// Runs ALTER TABLE … ADD PRIMARY KEY. It rewrites the table, because rows are stored under their primary key.
+pub async fn add_key(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    table: &Table,
+    key: Key,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    if table.has_primary_key() {
+        return Err(create_table::multiple_keys(&table.name));
+    }
+    let key = match key.beside_rows() {
+        Ok(unique) => return index::add(gateway, pending, table, unique, transaction).await,
+        Err(key) => key,
+    };
+    let constraint =
+        key.name.unwrap_or_else(|| pending.catalog.free_name(&table.schema, [&table.name, ""], "pkey", &[]));
+    // Keep all columns except the hidden row id, which is not necessarily the last one.
+    let kept: Vec<usize> = table.visible().map(|(at, _)| at).collect();
+    let place = |at: usize| kept.iter().position(|known| *known == at).unwrap_or_default();
+    let mut new = foreign_key::next(table).with_columns(&kept);
+    new.key = key.columns.into_iter().map(place).collect();
+    new.key.clone().into_iter().for_each(|at| new.columns[at].nullable = false);
+    (new.primary_key, new.hash_shards) = (Some(constraint), key.hash_shards);
+    let included = Vec::from_iter(key.included.iter().map(|at| table.columns[*at].id));
+    crate::table::hint::of_primary_key(&mut new, &included, &key.hints);
+    crate::table::alter::moved_columns(pending, table, &kept);
+    let sources = kept.into_iter().map(Source::Column).collect();
+    rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new() }, transaction).await
+}
+
+/// Drops the primary key, and rewrites the table with a hidden row id as its key.
+pub async fn drop(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    table: &Table,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let mut new = foreign_key::next(table);
+    let mut sources: Vec<Source> = (0..new.columns.len()).map(Source::Column).collect();
+    new.columns.push(create_table::row_id());
+    (new.key, new.primary_key, new.hash_shards) = (vec![new.columns.len() - 1], None, 0);
+    sources.push(Source::RowId);
+    crate::table::hint::of_primary_key(&mut new, &[], &[]);
+    new.unlink_primary_index();
+    // Clear CLUSTER ON, or it would apply to a later primary key, which gets the same oid.
+    if table.annotation(AnnotationKind::Cluster, WHOLE) == Some(oids::primary_index(table).to_string().as_str()) {
+        new.annotate(AnnotationKind::Cluster, WHOLE, None);
+    }
+    rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new() }, transaction).await
+}

@@ -1,0 +1,371 @@
+//! DROP of every kind of object, column and constraint.
+//!
+//! ```text
+//!   resolve the names ──▶ collect the dependents ──▶ lock them ──▶ fail (2BP01) without CASCADE ──▶ remove each one
+//! ```
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use catalog::{
+    Address, CatalogSnapshot, Entity, Object, ObjectDescriptor, Table,
+    access::{Class, Securable, denied},
+    analyzer_catalog,
+    dependency::DropClosure,
+    descriptor::PUBLIC_SCHEMA,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    oids,
+    role::protection::Protection,
+};
+use gateway::Gateway;
+use pg::{
+    ObjectKind, TableName,
+    ddl::DropOfNothing,
+    dependencies::{PG_CONSTRAINT, PG_OPERATOR},
+    oids::object_of,
+};
+use system::object_address;
+
+use super::{PendingDdl, constraint::DdlTransaction, index, object, partition};
+use crate::{
+    constraint::{foreign_key, primary_key},
+    index::{expression_index, operator_class},
+    object::{domain, extension},
+    table::alter,
+};
+
+/// The objects and options of a DROP statement.
+#[derive(Clone, Debug, Default)]
+pub struct Request {
+    /// The entities that the statement names.
+    pub named: Vec<Address>,
+    /// Whether the statement says CASCADE, so that dependent objects are dropped too.
+    pub cascade: bool,
+    /// Whether the statement is DROP INDEX CONCURRENTLY.
+    pub concurrently: bool,
+    /// A "skipping" notice for each name that IF EXISTS did not find.
+    pub skipped: Vec<SqlError>,
+}
+
+impl Request {
+    /// Parses a DROP statement and resolves its names. Fails with 42501 unless the user may drop those objects.
+    pub fn read(catalog: &CatalogSnapshot, sql: &str) -> SqlResult<Self> {
+        let parsed = object::parsed(sql)?;
+        let said = parsed.dropping().ok_or_else(|| SqlError::unsupported("this form of DROP"))?;
+        let mut request = Request { cascade: said.cascade, concurrently: said.concurrently, ..Request::default() };
+        if let Some(pg::extensions::Statement::Drop { names, .. }) = pg::extensions::Statement::of(&parsed)? {
+            for name in names {
+                let found = extension::resolve(catalog, &name).and_then(|(found, _)| catalog.addresses(found.id));
+                request.add(found, said.if_exists)?;
+            }
+        } else if let Some((class, names)) = &said.unqualified {
+            for name in names {
+                request.add(
+                    catalog.unqualified(*class, name).and_then(|found| catalog.addresses(found.id)),
+                    said.if_exists,
+                )?;
+            }
+        } else if let Some((class, names)) = &said.relations {
+            if said.concurrently {
+                check_concurrent(catalog, names, said.cascade)?;
+            }
+            names.iter().try_for_each(|name| request.add(relation(catalog, *class, name), said.if_exists))?;
+        } else {
+            let facts = pg::SessionSnapshot {
+                schemas: catalog.searched().schemas().map(str::to_owned).collect(),
+                ..pg::SessionSnapshot::default()
+            };
+            let found = object::names_for(&parsed, &facts, catalog)?.dropped_by(&parsed, &facts);
+            let (named, skipped) = found.map_err(|error| SqlError::located(error, sql))?;
+            (request.named, request.skipped) = (named, skipped.into_iter().map(object::notice).collect());
+        }
+        for entity in request.named.iter().filter_map(|address| catalog.entity(*address)) {
+            catalog.holder(entity)?.iter().try_for_each(|holder| catalog.check_drop(holder))?;
+        }
+        Ok(request)
+    }
+
+    /// Adds the entities that a name resolved to. With IF EXISTS, an unknown name becomes a notice.
+    pub(crate) fn add(&mut self, found: SqlResult<Vec<Address>>, if_exists: bool) -> SqlResult<()> {
+        match found {
+            Ok(found) => self.named.extend(found),
+            Err(error) if if_exists && is_missing(&error) => {
+                self.skipped.push(SqlError::notice(
+                    Severity::Notice,
+                    SqlState::SUCCESS,
+                    format!("{}, skipping", error.message),
+                ));
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}
+
+/// Returns true for the error that an object or its schema does not exist.
+fn is_missing(error: &SqlError) -> bool {
+    use catalog::error::SqlState as S;
+    [S::UNDEFINED_OBJECT, S::UNDEFINED_TABLE, S::UNDEFINED_COLUMN, S::INVALID_SCHEMA_NAME].contains(&error.sqlstate)
+}
+
+/// Runs the DROP of a kind of object that users cannot create, and returns the notices of IF EXISTS. Fails with 0A000
+/// for a built-in object.
+pub fn of_nothing(catalog: &Arc<CatalogSnapshot>, statement: &DropOfNothing) -> SqlResult<Vec<SqlError>> {
+    let mut request = Request::default();
+    for object in &statement.objects {
+        let found = match (object.kind.as_str(), object.names.split_last()) {
+            ("foreign table", Some((name, above))) => foreign_table(catalog, &(above.last().cloned(), name.clone())),
+            (kind, _) => match object_address::resolve(catalog, object) {
+                Ok(_) if kind == "role" => continue,
+                Ok(_) => Err(SqlError::unsupported(format!("{} of a built-in object", statement.tag))),
+                Err(error) => Err(error),
+            },
+        };
+        request.add(found, statement.if_exists)?;
+        if object.kind == "role" {
+            break;
+        }
+    }
+    Ok(request.skipped)
+}
+
+/// Fails with the error for the name of a foreign table, of which there are none.
+fn foreign_table(catalog: &CatalogSnapshot, name: &TableName) -> SqlResult<Vec<Address>> {
+    name.0.iter().try_for_each(|schema| catalog.securable_schema(schema).map(|_| ()))?;
+    Err(match catalog.securable_relation(name) {
+        Ok(found) => wrong_kind(&found, "a foreign table"),
+        Err(_) => SqlError::new(SqlState::UNDEFINED_OBJECT, format!("foreign table \"{}\" does not exist", name.1)),
+    })
+}
+
+fn with_article(class: Class) -> String {
+    format!("{} {}", if class == Class::Index { "an" } else { "a" }, class.noun())
+}
+
+fn wrong_kind(found: &Securable, wanted: &str) -> SqlError {
+    let hint = format!("Use DROP {} to remove {}.", found.class.noun().to_uppercase(), with_article(found.class));
+    SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {wanted}", found.name)).with_hint(hint)
+}
+
+/// Resolves the name of a relation of this class. Fails with 3F000 for an unknown schema, 42P01 or (for an index) 42704
+/// for an unknown name, and 42809 for another class.
+fn relation(catalog: &CatalogSnapshot, class: Class, name: &TableName) -> SqlResult<Vec<Address>> {
+    let found = catalog.securable_relation(name).or_else(|error| {
+        if error.sqlstate != SqlState::UNDEFINED_TABLE {
+            return Err(error);
+        }
+        name.0
+            .iter()
+            .filter(|schema| *schema != "pg_temp")
+            .try_for_each(|schema| catalog.securable_schema(schema).map(|_| ()))?;
+        let state = if class == Class::Index { SqlState::UNDEFINED_OBJECT } else { SqlState::UNDEFINED_TABLE };
+        Err(SqlError::new(state, format!("{} \"{}\" does not exist", class.noun(), name.1)))
+    })?;
+    if found.class != class {
+        return Err(wrong_kind(&found, &with_article(class)));
+    }
+    if found.is_builtin() {
+        return Err(denied(format!("permission denied: \"{}\" is a system catalog", found.name)));
+    }
+    catalog.addresses_of(&found)
+}
+
+/// The phases of a DROP, in execution order. An earlier phase may still need the objects that a later one removes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Step {
+    Parts,
+    Columns,
+    Tables,
+    Others,
+}
+
+/// Drops the requested objects and all that depend on them, and returns the notices for the client. Fails with 2BP01 if
+/// there are dependents and the request has no CASCADE.
+pub async fn run(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    request: Request,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<Vec<SqlError>> {
+    if request.concurrently && !transaction.single {
+        let message = "DROP INDEX CONCURRENTLY cannot run inside a transaction block";
+        return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+    }
+    let before = Arc::clone(&pending.catalog);
+    let closure = DropClosure::of(&before, &request.named)?;
+    let notices = request.skipped.into_iter().chain(closure.report(request.cascade)?).collect();
+    let whole =
+        BTreeSet::from_iter(closure.addresses().filter(|own| !is_part(*own)).filter_map(|own| object_of(own.oid)));
+    let (mut steps, mut narrowed) = (Vec::new(), BTreeSet::new());
+    for (place, address) in (0..).zip(closure.addresses()) {
+        let Some(entity) = before.entity(address) else { continue };
+        let step = match entity {
+            // Drop a partitioned table before its partitions, so that dropping them need not update any bounds.
+            Entity::Table(_) => (Step::Tables, -place),
+            part if part.table().is_some_and(|table| closure.has(table.address())) => continue,
+            // Skip the constraint of a constraint trigger, and a trigger's copies on partitions. Dropping the trigger
+            // removes both.
+            Entity::Object(object)
+                if object.kind == ObjectKind::Trigger && (is_part(address) || closure.is_partition_member(address)) =>
+            {
+                continue;
+            }
+            Entity::Object(object) if is_part(address) && whole.contains(&object.id) => continue,
+            Entity::Object(_) if address.is_family_member() => continue,
+            Entity::Column(table, _) => {
+                narrowed.insert(table.id);
+                (Step::Columns, place)
+            }
+            // Drop operators before types. Dropping one redefines the operators that name it as COMMUTATOR or NEGATOR,
+            // and their argument types must still exist for that.
+            Entity::Object(object) if object.kind == ObjectKind::Operator && object.extension.is_none() => {
+                (Step::Parts, place)
+            }
+            Entity::Object(object) if object.kind.is_text_search() => (Step::Others, place),
+            Entity::Object(object) if is_part(address) || !is_needed_by_tables(object) => (Step::Parts, place),
+            Entity::Object(_) | Entity::Sequence(_) | Entity::Schema(_) => (Step::Others, place),
+            _ => (Step::Parts, place),
+        };
+        steps.push((step, address));
+    }
+    steps.sort();
+    let parts = closure.addresses().filter(|own| object_of(own.oid).is_some_and(|id| !whole.contains(&id)));
+    let families = operator_class::remove_members(pending, parts)?;
+    for (_, address) in &steps {
+        remove(gateway, pending, *address, transaction).await?;
+    }
+    operator_class::check_partition_keys(&pending.catalog, &families)?;
+    let reshaped =
+        steps.iter().filter(|(_, address)| address.column != 0).filter_map(|(_, address)| object_of(address.oid));
+    if let Some((table, at)) = reshaped.flat_map(|id| domain::columns(&pending.catalog, id)).next() {
+        let column = pending.catalog.described(table.column_address(at));
+        return Err(SqlError::unsupported(format!("CASCADE to an attribute of the type of {column}"))
+            .with_hint("Use ALTER TYPE ... DROP ATTRIBUTE first."));
+    }
+    object::follow_dropped_columns(&before, pending, narrowed.clone())?;
+    let facts = Arc::clone(&pending.facts);
+    for table in narrowed {
+        let place = partition::DdlScope { gateway, transaction, facts: &facts };
+        Box::pin(crate::object::stored_type::follow_table(place, pending, &before, table)).await?;
+    }
+    Ok(notices)
+}
+
+/// Returns whether the address is that of a column, a constraint or a member of an operator family.
+fn is_part(address: Address) -> bool {
+    address.column != 0 || address.class == PG_CONSTRAINT || address.is_family_member()
+}
+
+fn is_needed_by_tables(object: &Object) -> bool {
+    use pg::ObjectKind::{Collation, Extension, Function, Operator, Type};
+    object.kind.is_class_or_family() || matches!(object.kind, Type | Function | Operator | Extension | Collation)
+}
+
+/// Removes one entity. Its dependents are already removed, or will be later in the same statement.
+async fn remove(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    address: Address,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    let Some(entity) = catalog.entity(address) else { return Ok(()) };
+    match entity {
+        Entity::Table(table) => remove_table(pending, table)?,
+        Entity::Column(table, at) => {
+            let kept = Vec::from_iter((0..table.columns.len()).filter(|other| *other != at));
+            pending.put(Arc::new(foreign_key::next(table).with_columns(&kept)));
+            alter::moved_columns(pending, table, &kept);
+        }
+        Entity::Default(table, at) => {
+            let mut new = foreign_key::next(table);
+            (new.columns[at].default, new.columns[at].generated, new.columns[at].sequence) = (None, None, None);
+            pending.put(Arc::new(new));
+        }
+        Entity::Index(table, _) if address.oid == oids::primary_index(table) => {
+            primary_key::drop(gateway, pending, table, transaction).await?;
+        }
+        Entity::Index(table, name) => match table.indexes.iter().find(|index| index.name == name) {
+            Some(index) => index::remove(pending, table, index.id),
+            None => expression_index::remove(pending, table, name),
+        },
+        Entity::Constraint(table, _) => remove_constraint(pending, table, address),
+        Entity::Policy(table, policy) => {
+            let mut protection = Protection::clone(&catalog.protection(&Securable::table(table)));
+            protection.policies.retain(|other| other.id != policy.id);
+            pending.protect(&Securable::table(table), protection);
+            policy.conditions().for_each(|id| pending.drop_object(id));
+        }
+        Entity::Sequence(sequence) => pending.drop_sequence(sequence),
+        Entity::Schema(PUBLIC_SCHEMA) => {
+            pending.put_object(Arc::new(ObjectDescriptor::gone_public(gateway.new_ids(1).await?)))
+        }
+        Entity::Schema(name) => catalog.schema(name).into_iter().for_each(|schema| pending.drop_object(schema.id)),
+        Entity::Object(object)
+            if object.extension.is_none()
+                && (address.column != 0 || matches!(address.class, PG_CONSTRAINT | PG_OPERATOR)) =>
+        {
+            remove_part(pending, object, address)?;
+        }
+        Entity::Object(object) => pending.drop_object(object.id),
+        Entity::RowType(_) => {}
+    }
+    Ok(())
+}
+
+fn remove_table(pending: &mut PendingDdl, table: &Table) -> SqlResult<()> {
+    if !table.foreign_keys.is_empty() {
+        foreign_key::remove(pending, table.id, &Vec::from_iter(table.foreign_keys.iter().map(|key| key.id)));
+    }
+    partition::leave(pending, table.id, None)?;
+    pending.catalog.by_id(table.id).cloned().iter().for_each(|table| pending.drop(table));
+    Ok(())
+}
+
+/// Removes a CHECK or foreign key constraint. Other constraints are removed with their index.
+fn remove_constraint(pending: &mut PendingDdl, table: &Table, address: Address) {
+    match table.foreign_keys.iter().find(|key| oids::of(key.id) == address.oid) {
+        Some(key) => foreign_key::remove(pending, table.id, &[key.id]),
+        None => {
+            let mut new = foreign_key::next(table);
+            new.checks.retain(|check| oids::of(check.id) != address.oid);
+            pending.put(Arc::new(new));
+        }
+    }
+}
+
+/// Removes an attribute of a composite type, a constraint of a domain, or an operator. A removed operator is also
+/// cleared from the COMMUTATOR and NEGATOR of other operators.
+fn remove_part(pending: &mut PendingDdl, object: &Object, part: Address) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    let is_linked = |other: &&Object| {
+        let says = |name: &String| other.statements.iter().any(|text| text.contains(name));
+        part.class == PG_OPERATOR && other.extension.is_none() && object.others.iter().chain([&object.name]).any(says)
+    };
+    let linked = catalog.of_kind(ObjectKind::Operator).filter(is_linked).chain([object]);
+    for group in analyzer_catalog::groups(BTreeSet::from_iter(linked.map(|own| own.id)).into_iter(), &catalog)? {
+        let now = group.kept.names.without(part)?;
+        for old in group.ids.iter().filter_map(|id| catalog.object(*id)) {
+            match now.object(old.id) {
+                Some(left) => pending.put_object(old.remade(left, now.restated(old.id, &old.statements, &now)?)),
+                None => pending.drop_object(old.id),
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Fails with 0A000 for the forms of DROP INDEX CONCURRENTLY that PostgreSQL refuses.
+fn check_concurrent(catalog: &CatalogSnapshot, names: &[TableName], cascade: bool) -> SqlResult<()> {
+    let is_partitioned = |(schema, name): &TableName| {
+        catalog
+            .table_of_index(schema.as_deref(), name)
+            .is_some_and(|table| table.family.partitioned_by.is_some() && !table.is_temporary())
+    };
+    let message = match names {
+        [_, _, ..] => "DROP INDEX CONCURRENTLY does not support dropping multiple objects".to_owned(),
+        _ if cascade => "DROP INDEX CONCURRENTLY does not support CASCADE".to_owned(),
+        [name] if is_partitioned(name) => format!("cannot drop partitioned index \"{}\" concurrently", name.1),
+        _ => return Ok(()),
+    };
+    Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+}

@@ -1,0 +1,245 @@
+//! Backfill of a new index from the table's existing rows.
+//!
+//! ```text
+//!   writers blocked    rows at one timestamp ─► entries ─► sorted and ingested (`table::write::loader`)
+//!                      No transaction is needed: the index is invisible until the table's new descriptor commits,
+//!                      and if it never does, the entries are garbage.
+//!   writers running    batches of rows, each in its own transaction. A batch and a concurrent writer of one of its
+//!                      rows write the same entry key, so they conflict and one of them retries.
+//! ```
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use catalog::{
+    Table,
+    error::{SqlError, SqlResult},
+    garbage::Garbage,
+    types::Datum,
+};
+use gateway::{Gateway, thread::yield_now};
+use kv::{CommitOptions, CommitTsFloor, Scan, ScanOptions, SortedRunBuilder, Txn};
+use proto::{KeyRange, Timestamp};
+use table::{
+    codec::{Entry, IndexCodec, TableCodec, row::StoredValue},
+    read::bounds::prefix_end,
+    write::{
+        Target,
+        loader::{CHUNK_BYTES, Loader},
+    },
+};
+
+use super::{not_created, reindex::Rebuild};
+use crate::constraint::DdlTransaction;
+
+/// Bytes requested per scan call: the most that a store returns.
+const PAGE_BYTES: u64 = 4 << 20;
+/// Maximum number of rows per backfill transaction, which keeps its locks short. A batch is halved after a conflict.
+const BATCH_ROWS: u64 = 500;
+/// How long a backfill batch is retried while it conflicts with concurrent writers.
+const PATIENCE: Duration = Duration::from_secs(600);
+/// Pause between two attempts of a batch.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// Bulk-loads a new index, not yet visible to others, from the rows that `reader` sees. Writers of the table must be
+/// blocked. Returns whether there were any entries. Fails with 23505 for a duplicate value.
+pub async fn load(
+    (gateway, reader): (&Gateway, &Txn),
+    table: &Table,
+    index: IndexCodec,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<bool> {
+    let (unique, garbage) = (index.descriptor.unique, Garbage::Index(table.storage_id, index.descriptor.id));
+    let mut loader = Loader::new(
+        gateway.client().clone(),
+        Arc::new(Target::new(Arc::clone(table))),
+        gateway.spill_space(&transaction.backend),
+        unique,
+        CHUNK_BYTES,
+    );
+    let (mut reading, mut has_entries) = (BackfillScan::new(table, index, reader), false);
+    while let Some(entries) = reading.next(transaction).await? {
+        if !has_entries && !entries.is_empty() {
+            gateway.note_garbage(garbage).await?;
+            has_entries = true;
+        }
+        for entry in entries {
+            if loader.push(&entry.key, &entry.value) {
+                loader.advance().await.map_err(not_created)?;
+            }
+        }
+    }
+    loader.finish().await.map(|()| has_entries).map_err(not_created)
+}
+
+/// Bulk-loads a new index so that `older`, the transaction that creates it, can use it at once. For that, the entries
+/// are written at the timestamp `snapshot`, at which `older` reads.
+///
+/// `reader` sees the table's current rows. Writes nothing and returns `false` if the current rows need different
+/// entries than the rows at `snapshot`, or if the entries exceed `CHUNK_BYTES`.
+pub async fn load_at(
+    (gateway, reader): (&Gateway, &Txn),
+    (older, snapshot): (&Txn, Timestamp),
+    table: &Table,
+    index: &IndexCodec,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<bool> {
+    let mut runs = Vec::new();
+    for txn in [reader, older] {
+        let (mut reading, mut entries) = (BackfillScan::new(table, index.clone(), txn), SortedRunBuilder::default());
+        while let Some(more) = reading.next(transaction).await? {
+            more.iter().for_each(|entry| entries.push(&entry.key, &entry.value));
+            if entries.bytes() >= CHUNK_BYTES {
+                return Ok(false);
+            }
+        }
+        // Sorting fails on a duplicate key. The caller then falls back to `load`, which reports the duplicate.
+        runs.push(entries.sort().ok());
+    }
+    let (Some(then), Some(now)) = (runs.pop().flatten(), runs.pop().flatten()) else { return Ok(false) };
+    if then != now {
+        return Ok(false);
+    }
+    gateway.note_garbage(Garbage::Index(table.storage_id, index.descriptor.id)).await?;
+    Ok(older.load_at(snapshot, now).await.map(|()| true)?)
+}
+
+/// A table scan that turns rows into index entries.
+struct BackfillScan {
+    rows: TableCodec,
+    index: IndexCodec,
+    /// For each column of the table, whether the index needs it decoded.
+    wanted: Vec<bool>,
+    row: Vec<Datum>,
+    scan: Scan,
+}
+
+impl BackfillScan {
+    fn new(table: &Table, index: IndexCodec, reader: &Txn) -> Self {
+        let scan =
+            reader.scan(ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() }).untracked();
+        let columns = &index.descriptor.columns;
+        let is_wanted = |at: usize| index.labels().is_some() || columns.iter().any(|column| column.at == at);
+        let wanted = (0..table.columns.len()).map(is_wanted).collect();
+        let (rows, row) = (TableCodec::new(table), vec![Datum::Null; table.columns.len()]);
+        BackfillScan { rows, index, wanted, row, scan }
+    }
+
+    /// Scans the next batch of rows and returns their index entries; `None` at the end of the table.
+    async fn next(&mut self, transaction: &DdlTransaction<'_>) -> SqlResult<Option<Vec<Entry>>> {
+        let Some(page) = self.scan.next_page().await? else { return Ok(None) };
+        // A scan that never has to wait would otherwise not notice a cancel until it ends.
+        yield_now().await;
+        transaction.backend.progresses(page.rows.len(), 0);
+        let mut entries = Vec::with_capacity(page.rows.len());
+        for (key, value) in page.rows {
+            // NULLs are not stored, so decoding would leave the previous row's values in their place.
+            self.row.fill(Datum::Null);
+            self.rows.decode_into(&key, StoredValue::Shared(&value), Some(&self.wanted), &mut self.row)?;
+            entries.extend(self.index.entries(&self.row, &key, &transaction.evaluator)?);
+        }
+        Ok(Some(entries))
+    }
+}
+
+/// Backfills an index in batches while others write. The index is not public yet, but all writers maintain it.
+pub async fn beside_writers(
+    gateway: &Gateway,
+    table: &Table,
+    index: u32,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let target = Target::new(Arc::clone(table));
+    let Some(codec) = target.indexes.iter().find(|known| known.descriptor.id == index) else { return Ok(()) };
+    let (rebuild, mut rest) =
+        (Rebuild { target: &target, index: codec, evaluator: transaction.evaluator }, table.rows());
+    let clock = &gateway.config().clock;
+    let (mut rows, mut since) = (BATCH_ROWS, clock.now());
+    loop {
+        yield_now().await;
+        match fill_batch(gateway, rebuild, &rest, rows).await {
+            // The backfill is done, but a unique index may still lack an entry. Two duplicate rows share one entry key,
+            // so a writer that deleted one row may have deleted the other's entry. Check the index and repair it.
+            Ok(None) if codec.descriptor.unique => {
+                return Box::pin(rebuild.beside_writers(gateway)).await;
+            }
+            Ok(None) => return Ok(()),
+            Ok(Some((last, count))) => {
+                transaction.backend.progresses(count, 0);
+                // Continue after the row `last`. No row key is a prefix of another, so `prefix_end` skips no other row.
+                rest = KeyRange::new(prefix_end(&last), rest.end);
+                (rows, since) = ((rows * 2).min(BATCH_ROWS), clock.now());
+            }
+            Err(error) if error.is_retryable() && clock.now().since(since) < PATIENCE => {
+                rows = (rows / 2).max(1);
+                clock.sleep(PAUSE).await;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Writes the entries for the first `rows` rows of a range. Returns the last row's key and the row count, or `None` if
+/// the range has no rows.
+async fn fill_batch(
+    gateway: &Gateway,
+    Rebuild { target, index, evaluator }: Rebuild<'_>,
+    range: &KeyRange,
+    rows: u64,
+) -> SqlResult<Option<(Bytes, usize)>> {
+    let txn = gateway.client().begin().await?;
+    let mut scan = txn.scan(ScanOptions { range: range.clone(), limit: rows, ..Default::default() });
+    let mut entries: Vec<(Entry, Vec<Datum>)> = Vec::new();
+    let mut last: Option<(Bytes, usize)> = None;
+    while let Some(page) = scan.next_page().await? {
+        for (key, value) in page.rows {
+            let row = target.codec.decode(&key, &value)?;
+            entries.extend(index.entries(&row, &key, &evaluator)?.into_iter().map(|entry| (entry, row.clone())));
+            last = Some((key, last.map_or(1, |(_, count)| count + 1)));
+        }
+    }
+    for (entry, row) in missing(&txn, target, index, entries).await? {
+        match if entry.unique {
+            txn.insert(entry.key.clone(), entry.value)
+        } else {
+            txn.put(entry.key.clone(), entry.value)
+        } {
+            Err(kv::Error::AlreadyExists { .. }) => {
+                return Err(not_created(target.duplicate_in(index, &entry.key, &row)));
+            }
+            other => other?,
+        }
+    }
+    match txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await {
+        Ok(_) => Ok(last),
+        // Another transaction has just written or locked the same index entry. That may be a duplicate, or just an
+        // update of the same row. Return a retryable error, so that the next attempt finds out.
+        Err(kv::Error::AlreadyExists { .. } | kv::Error::CommitUnknown(_) | kv::Error::RowLocked { .. }) => {
+            Err(SqlError::serialization("An index entry was written at the same time."))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Filters out the entries of a unique index that concurrent writers have already written. Fails with 23505 if an
+/// entry's key is taken by another row.
+async fn missing(
+    txn: &Txn,
+    target: &Target,
+    index: &IndexCodec,
+    entries: Vec<(Entry, Vec<Datum>)>,
+) -> SqlResult<Vec<(Entry, Vec<Datum>)>> {
+    if !index.descriptor.unique {
+        return Ok(entries);
+    }
+    let keys: Vec<Bytes> = entries.iter().map(|(entry, _)| entry.key.clone()).collect();
+    let mut missing = Vec::with_capacity(entries.len());
+    for ((entry, row), found) in entries.into_iter().zip(txn.get_many(&keys).await?) {
+        match found {
+            None => missing.push((entry, row)),
+            Some(value) if value == entry.value => {}
+            Some(_) => return Err(not_created(target.duplicate_in(index, &entry.key, &row))),
+        }
+    }
+    Ok(missing)
+}

@@ -1,0 +1,309 @@
+//! Expression indexes, partial indexes, and access methods other than btree.
+//!
+//! | index | entries |
+//! | --- | --- |
+//! | btree, hash, brin; spgist over text | the values of the keys |
+//! | gin, gist over a type that splits into search terms | one for each term ([`pg::terms`]) |
+//! | gist, spgist over a point or a network address | one for each spatial term ([`pg::spatial_terms`]) |
+//! | gist, spgist over a range; trigram classes; exclusion constraints other than btree | terms by operator class |
+//! | hnsw, ivfflat | the vector ([`table::codec::vector`]) |
+//! | any other | none: the index exists only in the catalog, and a notice says so |
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, Table, TableDescriptor,
+    descriptor::{ExpressionIndex, IndexEntryKind, IndexExpression, KeyOrder},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::quoted,
+};
+use gateway::Gateway;
+use pg::ddl::{CreateIndex, ExpressionForm, IndexKey, Parameter};
+use system::functions::order_words;
+use table::{codec::IndexCodec, expression::Expression};
+
+use crate::{PendingDdl, constraint::DdlTransaction, index};
+
+/// Returns whether this module builds the index. That holds for expression indexes, partial indexes, access methods
+/// other than btree, and some indexes on types that are stored in PostgreSQL's binary form.
+pub fn is_expression_index(create: &CreateIndex, table: &TableDescriptor) -> bool {
+    let is_plain = |name: &str| {
+        let of = table.position(name).map(|at| table.columns[at].column_type);
+        let has_column_keys =
+            create.unique || crate::table::hint::hash_shards(&create.parameters).is_ok_and(|(n, _)| n > 0);
+        of.is_none_or(|of| !of.is_opaque() || has_column_keys || pg::types::is_of_extension(of.pg_type.oid()))
+    };
+    // The operator classes for patterns keep the order of bytes, which is not that of a collated column's keys.
+    let is_reordered = |key: &pg::ddl::IndexKey| {
+        let is_collated = key.column().and_then(|name| table.columns[table.position(name)?].collator).is_some();
+        is_collated && key.class.as_ref().is_some_and(|class| class.name.ends_with("_pattern_ops"))
+    };
+    create.predicate.is_some()
+        || create.keys.iter().any(is_reordered)
+        || create.method != "btree"
+        || !create.keys.iter().all(|key| key.column().is_some_and(is_plain))
+}
+
+/// Returns the index's access method. Fails with 42704 if neither PostgreSQL nor an installed extension has it.
+pub(crate) fn access_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> SqlResult<String> {
+    let method = create.method.clone();
+    let installed = catalog.of_kind(pg::ObjectKind::Extension).filter_map(|known| pg::extensions::named(&known.name));
+    let is_added = installed.flat_map(|known| known.methods).any(|(name, _)| *name == method);
+    if !is_added && !["btree", "hash", "gin", "gist", "brin", "spgist"].contains(&method.as_str()) {
+        let message = format!("access method \"{method}\" does not exist");
+        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+    }
+    if create.unique && method != "btree" {
+        let message = format!("access method \"{method}\" does not support unique indexes");
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    Ok(method)
+}
+
+/// Validates a vector index for the type of its key. Other indexes pass.
+fn check_vector(index: &ExpressionIndex) -> SqlResult<()> {
+    let key = index.keys.first().filter(|_| index.entries == IndexEntryKind::Vectors);
+    key.map_or(Ok(()), |key| table::codec::vector::definition(index, key.column_type).map(drop))
+}
+
+/// Waits until the stores have built the graphs of a new vector index, so that its first searches are fast. Fails only
+/// if the statement is cancelled: a search builds any graph that is missing.
+async fn build_graphs(gateway: &Gateway, codec: &IndexCodec, transaction: &DdlTransaction<'_>) -> SqlResult<()> {
+    let Some(index) = codec.vector() else { return Ok(()) };
+    let built = transaction.guard.run(async {
+        if let Err(error) = gateway.client().build_graphs(codec.form().range(), index.encode().into()).await {
+            tracing::warn!(index = %codec.descriptor.name, %error, "the graphs of a vector index were not built");
+        }
+        SqlResult::Ok(())
+    });
+    built.await
+}
+
+/// Formats a parameter list after `prefix`, as PostgreSQL shows it. An empty list gives an empty string.
+fn parameters(prefix: &str, list: &[Parameter]) -> String {
+    let shown = |(name, value): &Parameter| match value.as_deref().unwrap_or_default() {
+        word if quoted(word) == word => format!("{}={word}", quoted(name)),
+        other => format!("{}='{}'", quoted(name), other.replace('\'', "''")),
+    };
+    if list.is_empty() {
+        String::new()
+    } else {
+        format!("{prefix} ({})", Vec::from_iter(list.iter().map(shown)).join(", "))
+    }
+}
+
+/// Returns the result type of an index expression or predicate. Fails with 42P17 unless all its functions are
+/// IMMUTABLE. `part` is "expression" or "predicate", for that error message.
+fn immutable_type(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    text: &str,
+    part: &str,
+) -> SqlResult<catalog::types::ColumnType> {
+    match Expression::described(text, table, catalog)? {
+        (column_type, false) => Ok(column_type),
+        (_, true) => {
+            Err(SqlError::new(SqlState("42P17"), format!("functions in index {part} must be marked IMMUTABLE")))
+        }
+    }
+}
+
+/// Rechecks a table's expression and partial indexes after a column's type has changed, and updates their key types.
+pub(crate) fn retype(catalog: &CatalogSnapshot, table: &mut TableDescriptor) -> SqlResult<()> {
+    let (mut catalog, bare) = (catalog.clone(), table.without_expressions());
+    catalog.put(bare.clone().into());
+    for index in &mut table.expression_indexes {
+        index.predicate.as_deref().map(|text| immutable_type(&catalog, &bare, text, "predicate")).transpose()?;
+        for key in &mut index.keys {
+            key.column_type = immutable_type(&catalog, &bare, &key.expr, "expression")?;
+        }
+        crate::constraint::exclusion::check_retyped(&catalog, index)?;
+        check_vector(index)?;
+    }
+    Ok(())
+}
+
+fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<ExpressionIndex> {
+    let method = access_method(catalog, create)?;
+    crate::table::hint::check_method(create)?;
+    let immutable = |text: &str, part: &str| immutable_type(catalog, table, text, part);
+    let (mut keys, mut shown, mut parts) = (Vec::new(), Vec::new(), Vec::new());
+    for key in &create.keys {
+        let (text, label) = match key.column() {
+            Some(name) => {
+                if table.position(name).is_none_or(|at| table.columns[at].hidden) {
+                    return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")));
+                }
+                index::push_name_part(&mut parts, name);
+                (quoted(name), quoted(name))
+            }
+            None => {
+                let text = key.expr.text.clone();
+                let own = pg::column_name(&catalog.without_aliases(&text)).unwrap_or_else(|| "expr".to_owned());
+                index::push_name_part(&mut parts, &own);
+                let label = if key.expr.form == ExpressionForm::Call { text.clone() } else { format!("({text})") };
+                (text, label)
+            }
+        };
+        let column_type = immutable(&text, "expression")?;
+        if column_type.pg_type.oid() == pg::oid::RECORD {
+            let message = format!("column \"{}\" has pseudo-type record", parts.last().map_or("", String::as_str));
+            return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
+        }
+        let class = operator_class(key);
+        let order = order_words(key.descending, key.nulls_first);
+        shown.push(format!("{label}{class}{order}"));
+        // Some types are indexed by a sort key, because their stored bytes do not sort correctly. A sort key cannot be
+        // decoded, so unique indexes never use one: their duplicate-key errors must show the value.
+        let of = column_type.pg_type;
+        let by_sort_key = !create.unique && (of.is_array() || !pg::keys::is_bytewise(of.oid()));
+        let order =
+            KeyOrder { descending: key.descending, nulls_first: key.nulls_first, by_sort_key, has_key_prefix: true };
+        keys.push(IndexExpression { expr: text, column_type, order });
+    }
+    create.included.iter().try_for_each(|name| table.place_of(name).map(|_| ()))?;
+    create.included.iter().for_each(|name| index::push_name_part(&mut parts, name));
+    let predicate = create.predicate.clone();
+    predicate.as_deref().map(|text| immutable(text, "predicate")).transpose()?;
+    let name = match &create.name {
+        Some(name) => name.clone(),
+        None if create.exclusion.is_some() => {
+            catalog.free_name(&table.schema, [&table.name, &parts.join("_")], "excl", &[])
+        }
+        None => catalog.free_name(&table.schema, [&table.name, &parts.join("_")], "idx", &[]),
+    };
+    let definition = definition(table, create, [&name, &method, &shown.join(", ")]);
+    // Make sure that the definition parses, because later schema changes parse it again.
+    pg::parse(&definition).map_err(|_| SqlError::unsupported("this form of an index key"))?;
+    let nulls_distinct = !create.nulls_not_distinct;
+    let (unique, entries) =
+        (create.unique, if create.unique { IndexEntryKind::Values } else { entries(&method, &keys) });
+    Ok(ExpressionIndex {
+        id: 0,
+        name,
+        unique,
+        nulls_distinct,
+        keys,
+        predicate,
+        definition,
+        entries,
+        public: true,
+        only_pruned: false,
+        exclusion: create.exclusion.as_ref().map(|clause| catalog::descriptor::Exclusion {
+            operators: clause.operators.iter().map(|operator| operator.name.clone()).collect(),
+            deferral: clause.deferral,
+        }),
+    })
+}
+
+fn entries(method: &str, keys: &[IndexExpression]) -> IndexEntryKind {
+    let mut types = keys.iter().map(|key| key.column_type.pg_type.oid());
+    match method {
+        "gist" | "spgist" if types.clone().any(pg::spatial_terms::has) => IndexEntryKind::SpatialTerms,
+        "gin" | "gist" if types.any(pg::terms::has) => IndexEntryKind::Terms,
+        "btree" | "hash" | "brin" if types.all(pg::keys::is_ordered) => IndexEntryKind::Values,
+        "spgist" if keys.iter().all(|key| key.column_type.pg_type.below_domains().is_text()) => IndexEntryKind::Values,
+        "hnsw" | "ivfflat" => IndexEntryKind::Vectors,
+        _ => IndexEntryKind::None,
+    }
+}
+
+/// Returns whether a new index gets [`IndexEntryKind::ClassTerms`]. While the cluster version does not allow them, only
+/// an exclusion constraint does, and is refused at its commit. Any other index then gets the older kind of entries.
+async fn has_class_terms(gateway: &Gateway, create: &CreateIndex, index: &ExpressionIndex) -> SqlResult<bool> {
+    if create.exclusion.is_some() {
+        return Ok(create.method != "btree");
+    }
+    let mut types = index.keys.iter().map(|key| key.column_type.pg_type.oid());
+    let has_range_or_path = types.any(|of| pg::extents::is_range(of) || pg::eval::class_terms::is_path(of));
+    let is_useful = (has_range_or_path && matches!(create.method.as_str(), "gist" | "spgist"))
+        || create
+            .keys
+            .iter()
+            .filter_map(|key| key.class.as_ref())
+            .any(|class| pg::terms::is_trigram_class(&class.name));
+    let feature = proto::version::Feature::ExclusionConstraints;
+    Ok(is_useful && !create.unique && gateway.config().pd.cluster_version().await?.allows(feature))
+}
+
+/// Returns the index's CREATE INDEX statement as `pg_get_indexdef` shows it.
+fn definition(table: &TableDescriptor, create: &CreateIndex, [name, method, keys]: [&str; 3]) -> String {
+    let unique = if create.unique { "UNIQUE " } else { "" };
+    let condition = create.predicate.as_ref().map_or_else(String::new, |text| format!(" WHERE ({text})"));
+    let (schema, relation) = (quoted(&table.schema), quoted(&table.name));
+    let included = Vec::from_iter(create.included.iter().map(|name| quoted(name)));
+    let included = if included.is_empty() { String::new() } else { format!(" INCLUDE ({})", included.join(", ")) };
+    let nulls = if create.nulls_not_distinct { " NULLS NOT DISTINCT" } else { "" };
+    let options = format!("{included}{nulls}{}", parameters(" WITH", &create.parameters));
+    format!("CREATE {unique}INDEX {} ON {schema}.{relation} USING {method} ({keys}){options}{condition}", quoted(name))
+}
+
+/// Returns the key's operator class and its options, with a leading space.
+fn operator_class(key: &IndexKey) -> String {
+    key.class.as_ref().map_or_else(String::new, |name| format!(" {name}{}", parameters("", &key.class_parameters)))
+}
+
+/// Creates an expression, partial or non-B-tree index. Returns a notice if FlareDB cannot store entries for this kind
+/// of index, which then exists only in the catalog.
+pub async fn create(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    table: &Table,
+    (create, id): (&CreateIndex, u32),
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<Option<SqlError>> {
+    let mut bound = create.clone();
+    let keys = bound.keys.iter_mut().filter(|key| key.column().is_none()).map(|key| &mut key.expr.text);
+    for text in keys.chain(&mut bound.predicate) {
+        *text = pending.bind(table, pg::binding::TextKind::Expression, text)?;
+        crate::access::authorize::index_expression(&pending.catalog, table, text)?;
+    }
+    crate::constraint::exclusion::resolve(&pending.catalog, table, &mut bound)?;
+    let create = &bound;
+    let mut on_expressions = ExpressionIndex { id, ..described(&pending.catalog, table, create)? };
+    if has_class_terms(gateway, create, &on_expressions).await? {
+        on_expressions.entries = IndexEntryKind::ClassTerms;
+    }
+    check_vector(&on_expressions)?;
+    let calling = Arc::new(pending.catalog.saying(table, &on_expressions.definition));
+    let codec = IndexCodec::of_expressions(&calling, &on_expressions);
+    if on_expressions.exclusion.is_some() {
+        codec.check()?;
+    } else if !on_expressions.unique && codec.definition().is_none() {
+        on_expressions.entries = IndexEntryKind::None;
+    }
+    let mut new = crate::constraint::foreign_key::next(&calling);
+    new.expression_indexes.push(on_expressions.clone());
+    if on_expressions.entries != IndexEntryKind::None {
+        match create.concurrently {
+            true => {
+                index::build_concurrently(
+                    gateway,
+                    &calling,
+                    (id, &|table| table.expression_indexes.push(on_expressions.clone())),
+                    (create, transaction),
+                )
+                .await?
+            }
+            false => index::fill_in(gateway, pending, (table, new), codec.clone(), transaction).await?,
+        }
+        build_graphs(gateway, &codec, transaction).await?;
+        return Ok(None);
+    }
+    pending.put(Arc::new(new));
+    let message = format!("index \"{}\" is kept in the catalog, and no query uses it yet", on_expressions.name);
+    Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)))
+}
+
+/// Removes an expression, partial or non-B-tree index, and marks its entries for deletion.
+pub fn remove(pending: &mut PendingDdl, table: &Table, name: &str) {
+    let mut new = crate::constraint::foreign_key::next(table);
+    for index in new
+        .expression_indexes
+        .extract_if(.., |index| index.name == name)
+        .filter(|index| index.entries != IndexEntryKind::None)
+    {
+        pending.discard_index((table.storage_id, index.id));
+    }
+    pending.put(Arc::new(new));
+}

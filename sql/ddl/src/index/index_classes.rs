@@ -1,0 +1,73 @@
+//! Checks the operator classes of the keys of new indexes, and of those whose type has changed.
+
+use catalog::{
+    CatalogSnapshot, TableDescriptor,
+    error::{SqlError, SqlResult},
+    indexes,
+    operator_class::KeyClass,
+};
+use pg::ddl::{CreateIndex, IndexKey};
+use table::expression::Expression;
+
+use super::expression_index;
+use crate::PendingDdl;
+
+/// Returns `create` with its operator classes in their stored form: none for a default class without options, and the
+/// qualified name for that of an extension. Fails as [`CatalogSnapshot::class_of_key`] does.
+pub(crate) fn resolve(pending: &PendingDdl, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<CreateIndex> {
+    let (catalog, mut resolved) = (&pending.catalog, create.clone());
+    let method = expression_index::access_method(catalog, create)?;
+    if method != "btree" {
+        crate::table::hint::check_method(create)?;
+    }
+    for key in &mut resolved.keys {
+        if key.column().is_none() && pg::binding::is_untyped_literal(&key.expr.text) {
+            catalog.class_of_key(&method, pg::oid::UNKNOWN, key.class.as_ref())?;
+        }
+        let of = match key.column() {
+            Some(name) => table.position(name).map(|at| table.columns[at].column_type),
+            // An invalid expression is reported later, when the index is described.
+            None => (pending.bind(table, pg::binding::TextKind::Expression, &key.expr.text).ok())
+                .and_then(|text| Expression::described(&text, table, catalog).ok())
+                .map(|(of, _)| of),
+        };
+        let Some(of) = of.map(|of| of.pg_type.oid()).filter(|of| *of != pg::oid::RECORD) else { continue };
+        let found = catalog.class_of_key(&method, of, key.class.as_ref())?;
+        check_equality(create.unique, found, of)?;
+        store(key, found);
+    }
+    Ok(resolved)
+}
+
+/// Writes the class of a key in its stored form.
+pub(crate) fn store(key: &mut IndexKey, found: KeyClass<'_>) {
+    key.class = (!found.is_default || !key.class_parameters.is_empty()).then(|| found.stored_name());
+}
+
+/// Fails with 0A000 for a unique index whose class has another equality than the key's type `of`.
+pub(crate) fn check_equality(is_unique: bool, found: KeyClass<'_>, of: u32) -> SqlResult<()> {
+    match is_unique && found.class.changes_equality(of) {
+        true => {
+            Err(SqlError::unsupported(format!("uniqueness by the equality of operator class {}", found.class.name)))
+        }
+        false => Ok(()),
+    }
+}
+
+/// Checks the classes of a table's index keys after its column at position `at` has got another type. Fails with 42804
+/// if a class does not accept the new type, and with 42704 if that has no default class.
+pub(crate) fn check_retyped(catalog: &CatalogSnapshot, table: &TableDescriptor, at: usize) -> SqlResult<()> {
+    for index in indexes::of(table) {
+        let method = index.on_expressions.map_or("btree", |own| own.method());
+        for (place, column) in index.columns.iter().enumerate() {
+            let computed = index.on_expressions.and_then(|own| own.keys.get(place));
+            let is_affected = column.number == table.columns[at].id
+                || computed.is_some_and(|key| pg::binding::columns_of(&key.expr).contains(&table.columns[at].name));
+            if let Some(key) = column.key.as_ref().filter(|_| is_affected) {
+                let of = column.column_type.pg_type.oid();
+                check_equality(index.unique, catalog.class_of_stored_key(method, of, key.class.as_ref())?, of)?;
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,188 @@
+//! What ALTER COLUMN TYPE does to the definitions of the indexes that read the column.
+//!
+//! PostgreSQL drops those indexes and creates them again. So their columns get the present names. The index of a
+//! partitioned table becomes valid, and each partition gets a plain copy of it, with a generated name. Here the entries
+//! are converted with the rows, so a partition's index is only built again if it differs from such a copy.
+
+use std::sync::Arc;
+
+use catalog::{
+    Address, CatalogSnapshot, Table, TableDescriptor,
+    access::Securable,
+    annotation::{AnnotationKind, WHOLE},
+    dependency::{index_links, index_tree},
+    descriptor::{PRIMARY_INDEX, index_links::IndexLink},
+    error::SqlResult,
+    oids,
+};
+use futures::future::BoxFuture;
+use pg::ddl::{AlterAction, ColumnAction};
+use system::{functions::index_parameters, objects::user_objects::read_note};
+
+use super::expression_index;
+use crate::{
+    PendingDdl, comment, index, object,
+    partition::{
+        DdlScope, check_keys,
+        partition_index::{add_link, change, copy, current, described, name_of_copy, set_incomplete},
+    },
+    table::alter,
+};
+
+/// Renews the indexes of the table `id` and of its descendants that read a column whose type `actions` have changed.
+pub(crate) async fn run(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    id: u32,
+    actions: &[AlterAction],
+) -> SqlResult<()> {
+    let columns = Vec::from_iter(actions.iter().filter_map(|action| match action {
+        AlterAction::AlterColumn(name, ColumnAction::SetType { .. }) => Some(name.as_str()),
+        _ => None,
+    }));
+    let (before, mut roots) = (Arc::clone(&pending.catalog), Vec::new());
+    let members = before.descendants(id);
+    for table in members.iter().copied() {
+        let links = index_links(&before, table);
+        for own in table.index_ids().into_iter().filter(|own| reads(table, *own, &columns)) {
+            if table.annotation(AnnotationKind::IndexColumnNames, own).is_some() {
+                let now = current(pending, table.id)?;
+                change(pending, &now, |new| new.annotate(AnnotationKind::IndexColumnNames, own, None));
+            }
+            if table.family.partitioned_by.is_some() && links.iter().all(|link| link.own != own) {
+                roots.push((table, own));
+            }
+        }
+    }
+    for (root, above) in roots.iter().copied() {
+        let mut dropped = Vec::new();
+        for (partition, own) in index_tree(&before, root, above).into_iter().skip(1) {
+            let is_orphan = before.partitioned(partition).is_some_and(|parent| dropped.contains(&parent.id));
+            if release(pending, (partition, own), (&**root, above), is_orphan)? {
+                dropped.push(partition);
+            }
+        }
+    }
+    for (root, above) in roots.iter().copied() {
+        let comment = notes(&before, root, oids::index(root, above)).pop().map(|(_, text)| text);
+        renew(place, pending, (root.id, above), comment.as_deref()).await?;
+    }
+    members.into_iter().filter(|_| !roots.is_empty()).try_for_each(|table| object::follow(pending, table))
+}
+
+/// Returns whether the index `id` reads one of these columns.
+fn reads(table: &TableDescriptor, id: u32, columns: &[&str]) -> bool {
+    let Some(index) = described(table, id) else { return false };
+    let is_named = |name: &String| columns.contains(&name.as_str());
+    let mut texts =
+        index.on_expressions.into_iter().flat_map(|own| own.keys.iter().map(|key| &key.expr).chain(&own.predicate));
+    index.columns.iter().any(|column| column.number != 0 && is_named(&column.name))
+        || texts.any(|text| table.read_by(text).into_iter().any(|at| is_named(&table.columns[at].name)))
+}
+
+/// Returns the object id and the text of each comment on the index or constraint of `table` that has this oid.
+fn notes(catalog: &CatalogSnapshot, table: &TableDescriptor, oid: u32) -> Vec<(u32, String)> {
+    let all = catalog.users_of(table.id).filter_map(|note| Some((note.id, read_note(catalog, note)?)));
+    all.filter(|(_, said)| said.subject.oid == oid).map(|(id, said)| (id, said.text)).collect()
+}
+
+/// Returns what may differ between an index and those attached to it: the order of each key, and the parameters.
+fn options(table: &TableDescriptor, id: u32) -> Option<(Vec<[bool; 2]>, Vec<String>)> {
+    let index = described(table, id)?;
+    let keys = index.columns.iter().filter_map(|column| column.key.as_ref());
+    let parameters =
+        index.on_expressions.map_or_else(|| index_parameters(table, index.oid), |own| own.clauses().parameters);
+    Some((keys.map(|key| [key.descending, key.nulls_first]).collect(), parameters))
+}
+
+/// Takes from the index `own` of a partition its name and all that a copy of the index `above` of `root` would lack.
+/// Drops it if it is invalid, has other options or has lost its parent (`is_orphan`), unless a constraint needs it or
+/// one below it. Returns whether it was dropped.
+fn release(
+    pending: &mut PendingDdl,
+    (partition, own): (u32, u32),
+    (root, above): (&TableDescriptor, u32),
+    is_orphan: bool,
+) -> SqlResult<bool> {
+    let (catalog, table) = (Arc::clone(&pending.catalog), current(pending, partition)?);
+    let Some(name) = described(&table, own).map(|index| index.name.to_owned()) else { return Ok(false) };
+    let oid = oids::index(&table, own);
+    for subject in [oid, oids::key_constraint(&table, own)] {
+        notes(&catalog, &table, subject).into_iter().for_each(|(id, _)| pending.drop_object(id));
+    }
+    let is_needed = |(id, own): (u32, u32)| {
+        let is_referenced =
+            |table: &Table| catalog.keys_on(table).iter().any(|(_, key)| (key.parent, key.index) == (id, own));
+        catalog.by_id(id).is_some_and(|table| table.is_key_index(own) || is_referenced(table))
+    };
+    let differs = is_orphan || !table.is_valid_index(own) || options(&table, own) != options(root, above);
+    if differs && !index_tree(&catalog, &table, own).into_iter().any(is_needed) {
+        match table.indexes.iter().any(|index| index.id == own) {
+            true => index::remove(pending, &table, own),
+            false => expression_index::remove(pending, &table, &name),
+        }
+        return Ok(true);
+    }
+    let parameters =
+        |id: u32| if id == PRIMARY_INDEX { AnnotationKind::KeyParameters } else { AnnotationKind::Parameters };
+    change(pending, &table, |new| {
+        new.annotate(parameters(own), own, root.annotation(parameters(above), above).map(str::to_owned));
+        new.annotate(AnnotationKind::IndexStatistics, oid, None);
+        new.annotate(AnnotationKind::InheritedIndex, own, table.stored_index_links().map(|_| String::new()));
+        // As after DROP INDEX, the replica identity stays USING INDEX, without an index.
+        for (kind, none) in [(AnnotationKind::Cluster, None), (AnnotationKind::ReplicaIdentity, Some("i".to_owned()))] {
+            if table.annotation(kind, WHOLE) == Some(oid.to_string().as_str()) {
+                new.annotate(kind, WHOLE, none);
+            }
+        }
+    });
+    // No name in SQL has a NUL, so the placeholder is free.
+    let table = current(pending, partition)?;
+    alter::rename_relation(pending, &table, &name, &format!("\0{oid}")).map(|()| false)
+}
+
+/// Gives each partition below `parent` a copy of the index `above`, or a generated name for the one that it has kept.
+/// Each gets the `comment` of the topmost index.
+fn renew<'a>(
+    place: DdlScope<'a>,
+    pending: &'a mut PendingDdl,
+    (parent, above): (u32, u32),
+    comment: Option<&'a str>,
+) -> BoxFuture<'a, SqlResult<()>> {
+    Box::pin(async move {
+        let parent = current(pending, parent)?;
+        for id in parent.family.children.iter().copied() {
+            let table = current(pending, id)?;
+            let own = match rename_copy(pending, &table, &parent, above)? {
+                Some(own) => own,
+                None => {
+                    let own = Box::pin(copy(place, pending, &table, &parent, above)).await?;
+                    check_keys(pending, id)?;
+                    let table = current(pending, id)?;
+                    add_link(pending, &table, IndexLink { own, above }, true);
+                    own
+                }
+            };
+            if let Some(text) = comment {
+                let (subject, note) = (Address::relation(oids::index(&table, own)), place.gateway.new_ids(1).await?);
+                comment::put(pending, note, (subject, Securable::table(&table)), text.to_owned())?;
+            }
+            renew(place, pending, (id, own), comment).await?;
+        }
+        if parent.annotation(AnnotationKind::IncompleteIndex, above).is_some() {
+            let parent = current(pending, parent.id)?;
+            set_incomplete(pending, &parent, above, false);
+        }
+        Ok(())
+    })
+}
+
+/// If `table` still has an index for the index `above` of `parent`, gives it a generated name and returns its id.
+fn rename_copy(pending: &mut PendingDdl, table: &Table, parent: &Table, above: u32) -> SqlResult<Option<u32>> {
+    let link = index_links(&pending.catalog, table).into_iter().find(|link| link.above == above);
+    let old = link.and_then(|link| described(table, link.own));
+    if let Some((old, name)) = old.zip(name_of_copy(&pending.catalog, table, parent, above)) {
+        alter::rename_relation(pending, table, old.name, &name)?;
+    }
+    Ok(link.map(|link| link.own))
+}

@@ -1,0 +1,495 @@
+//! CREATE INDEX and UNIQUE constraints.
+//!
+//! Building an index locks out the table's writers; dropping one locks out readers too. The entries are invisible until
+//! the descriptor commits, and garbage if it never does (`fill`). CREATE INDEX CONCURRENTLY neither blocks writers nor
+//! makes them fail:
+//!
+//! ```text
+//!   1. Publish the index as delete-only (`only_pruned`): writers delete the entries of old rows but add none,
+//!      because writers unaware of the index would leave those behind. Wait for the unaware writers to end.
+//!   2. Publish it as write-only: every writer maintains it. Wait for the delete-only writers to end.
+//!   3. Backfill the entries of the existing rows in batches.
+//!   4. Make it public, so that queries read it.
+//! ```
+//!
+//! If the build fails, or the gateway dies in between, an invalid index remains. DROP INDEX removes it, and REINDEX
+//! completes it.
+
+mod backfill;
+pub(crate) mod expression_index;
+pub(crate) mod index_classes;
+pub(crate) mod index_renewal;
+pub(crate) mod operator_class;
+pub mod reindex;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
+    annotation::AnnotationKind,
+    changes::CatalogChanges,
+    descriptor::{IndexColumn, IndexDescriptor, MAX_KEY_COLUMNS},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    foreign_key::Deferral,
+    journal::Version,
+    store,
+};
+use gateway::{Gateway, table_locks::TableLockRequest};
+use kv::{CommitOptions, CommitTsFloor};
+use pg::ddl::{CreateIndex, IndexKey, KeyClause};
+use table::codec::IndexCodec;
+
+use super::{PendingDdl, constraint::DdlTransaction};
+use crate::constraint::{foreign_key, validate};
+
+/// Pause between two attempts to change the catalog.
+const PAUSE: Duration = Duration::from_millis(10);
+/// Maximum attempts to change a table's descriptor when it conflicts with other schema changes.
+const CHANGE_ATTEMPTS: u32 = 200;
+
+/// A UNIQUE constraint with its columns resolved.
+pub struct UniqueClause {
+    /// The constraint's name, if one was given.
+    pub name: Option<String>,
+    /// Positions of the key columns.
+    pub columns: Vec<usize>,
+    /// Positions of the columns of INCLUDE.
+    pub included: Vec<usize>,
+    /// Whether NULLs count as distinct from each other; false for NULLS NOT DISTINCT.
+    pub nulls_distinct: bool,
+    /// Whether and how the constraint is deferrable.
+    pub deferral: Deferral,
+    /// Whether this is a deferrable PRIMARY KEY, which is implemented as a unique index.
+    pub primary: bool,
+    /// The number of hash shards of the index; 0 if it is not sharded.
+    pub hash_shards: u8,
+    /// The other storage parameters of the index, as `name=value`.
+    pub hints: Vec<String>,
+}
+
+/// Resolves the columns of a UNIQUE or PRIMARY KEY constraint. Fails with 42703 for an unknown column, 42701 for a
+/// repeated one, and 54011 for too many.
+pub fn read_unique(key: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<UniqueClause> {
+    let found = positions(&key.columns, columns, "named in key")?;
+    if let Some(twice) = (1..found.len()).find(|at| found[..*at].contains(&found[*at])) {
+        let kind = if key.primary { "primary key" } else { "unique" };
+        let message = format!("column \"{}\" appears twice in {kind} constraint", key.columns[twice]);
+        return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
+    }
+    let (hash_shards, hints) = crate::table::hint::of_constraint(&key.parameters)?;
+    Ok(UniqueClause {
+        hash_shards,
+        hints,
+        name: key.name.clone(),
+        columns: found,
+        included: included(&key.included, columns)?,
+        nulls_distinct: !key.nulls_not_distinct,
+        deferral: key.deferral,
+        primary: key.primary,
+    })
+}
+
+/// Returns the column name of an index key that is a plain column.
+fn plain(key: &IndexKey) -> SqlResult<String> {
+    key.column().map(str::to_owned).ok_or_else(|| SqlError::internal("a plain index has an expression"))
+}
+
+/// Returns the positions of the named key columns. `why` is inserted into the message of error 42703.
+fn positions(names: &[String], columns: &[ColumnDescriptor], why: &str) -> SqlResult<Vec<usize>> {
+    if names.len() > MAX_KEY_COLUMNS {
+        let message = format!("cannot use more than {MAX_KEY_COLUMNS} columns in an index");
+        return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
+    }
+    let mut found = Vec::with_capacity(names.len());
+    for name in names {
+        let at = columns.iter().position(|column| column.name == *name && !column.hidden);
+        let at = at.ok_or_else(|| {
+            let message = format!("column \"{name}\" {why} does not exist").replace("  ", " ");
+            SqlError::new(SqlState::UNDEFINED_COLUMN, message)
+        })?;
+        crate::table::column::indexable(&columns[at])?;
+        found.push(at);
+    }
+    Ok(found)
+}
+
+/// Returns the positions of the INCLUDE columns. Fails with 42703 for an unknown column.
+fn included(names: &[String], columns: &[ColumnDescriptor]) -> SqlResult<Vec<usize>> {
+    let position = |name: &String| {
+        let at = columns.iter().position(|column| column.name == *name && !column.hidden);
+        at.ok_or_else(|| SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))
+    };
+    names.iter().map(position).collect()
+}
+
+/// Joins the columns' names with underscores, for a generated index name.
+pub fn joined(table: &TableDescriptor, columns: &[usize]) -> String {
+    let mut parts = Vec::new();
+    columns.iter().for_each(|at| push_name_part(&mut parts, &table.columns[*at].name));
+    parts.join("_")
+}
+
+/// Appends a column's name to the parts of a generated index name. A repeated name gets a number: `a`, `a1`.
+pub(crate) fn push_name_part(parts: &mut Vec<String>, column: &str) {
+    let mut numbered = std::iter::once(column.to_owned()).chain((1..).map(|number| format!("{column}{number}")));
+    let free = numbered.find(|name| !parts.contains(name));
+    parts.extend(free);
+}
+
+/// Builds the descriptor of the index behind a UNIQUE constraint. `taken` are the relation names that the same
+/// statement has already used.
+pub fn unique_index(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    unique: UniqueClause,
+    id: u32,
+    taken: &[String],
+) -> SqlResult<IndexDescriptor> {
+    let named = unique
+        .name
+        .or_else(|| unique.primary.then(|| catalog.free_name(&table.schema, [&table.name, ""], "pkey", taken)));
+    let name = match named {
+        Some(name) if catalog.has_relation(&table.schema, &name) || taken.contains(&name) => {
+            return Err(store::duplicate_relation(&name));
+        }
+        Some(name) if table.has_constraint(&name) => {
+            let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
+            return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
+        }
+        Some(name) => name,
+        None => catalog.free_name(
+            &table.schema,
+            [&table.name, &joined(table, &[&unique.columns[..], &unique.included].concat())],
+            "key",
+            taken,
+        ),
+    };
+    let column = |at| IndexColumn { at, descending: false, nulls_first: false };
+    Ok(IndexDescriptor {
+        id,
+        name,
+        columns: unique.columns.into_iter().map(column).collect(),
+        included: unique.included,
+        unique: true,
+        nulls_distinct: unique.nulls_distinct,
+        constraint: true,
+        primary: unique.primary,
+        deferral: unique.deferral,
+        hash_shards: unique.hash_shards,
+        public: true,
+        only_pruned: false,
+    })
+}
+
+/// Runs ALTER TABLE … ADD of a constraint that is backed by a unique index.
+pub async fn add(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    table: &Table,
+    unique: UniqueClause,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let id = gateway.new_ids(1).await?;
+    let mut new = (**table).clone();
+    new.annotate_list(AnnotationKind::Parameters, id, &unique.hints);
+    let index = unique_index(&pending.catalog, table, unique, id, &[])?;
+    if index.primary {
+        index.columns.iter().for_each(|column| new.columns[column.at].nullable = false);
+    }
+    new.indexes.push(index.clone());
+    new.version += 1;
+    let codec = IndexCodec::new(&new, &index);
+    fill_in(gateway, pending, (table, new), codec, transaction).await
+}
+
+/// Runs CREATE INDEX. Returns a notice for the client, for example if IF NOT EXISTS skips the statement.
+pub async fn create(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    create: &CreateIndex,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<Option<SqlError>> {
+    if create.concurrently && !transaction.single {
+        let message = "CREATE INDEX CONCURRENTLY cannot run inside a transaction block";
+        return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+    }
+    let table = pending.catalog.relation(&create.table)?.clone();
+    if create.exclusion.is_some() {
+        return Box::pin(crate::constraint::exclusion::add(gateway, pending, &table, create, transaction))
+            .await
+            .map(|()| None);
+    }
+    check_no_system_column(&table, create)?;
+    let create = &index_classes::resolve(pending, &table, create)?;
+    create.keys.iter().try_for_each(|key| crate::table::hint::check_class_parameters(key, &create.method))?;
+    if expression_index::is_expression_index(create, &table) {
+        if crate::table::hint::hash_shards(&create.parameters)?.0 > 0 {
+            return Err(SqlError::unsupported(
+                "a hash-sharded index with an expression, a collation, a predicate or another method than btree",
+            ));
+        }
+        let taken = create.name.clone().filter(|name| pending.catalog.has_relation(&table.schema, name));
+        return match taken {
+            Some(name) if create.if_not_exists => {
+                let message = format!("relation \"{name}\" already exists, skipping");
+                Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)))
+            }
+            Some(name) => Err(store::duplicate_relation(&name)),
+            None => {
+                let id = gateway.new_ids(1).await?;
+                expression_index::create(gateway, pending, &table, (create, id), transaction).await
+            }
+        };
+    }
+    let mut index = described(&pending.catalog, &table, create)?;
+    crate::table::hint::of_constraint(&create.parameters)?;
+    if pending.catalog.has_relation(&table.schema, &index.name) {
+        let duplicate = store::duplicate_relation(&index.name);
+        if !create.if_not_exists {
+            return Err(duplicate);
+        }
+        let message = format!("{}, skipping", duplicate.message);
+        return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
+    }
+    index.id = gateway.new_ids(1).await?;
+    let mut new = foreign_key::next(&table);
+    new.indexes.push(index.clone());
+    crate::table::hint::of_new_index(&mut new, create)?;
+    if create.concurrently {
+        let push = |table: &mut TableDescriptor| {
+            table.indexes.push(index.clone());
+            table.family.annotations.clone_from(&new.family.annotations);
+        };
+        build_concurrently(gateway, &table, (index.id, &push), (create, transaction)).await?;
+    } else {
+        let codec = IndexCodec::new(&new, &index);
+        fill_in(gateway, pending, (&table, new), codec, transaction).await?;
+    }
+    Ok(None)
+}
+
+/// Fails with 0A000 if a key or the predicate of an index reads a system column.
+fn check_no_system_column(table: &TableDescriptor, create: &CreateIndex) -> SqlResult<()> {
+    const SYSTEM_COLUMNS: [&str; 6] = ["ctid", "xmin", "xmax", "cmin", "cmax", "tableoid"];
+    for text in create.keys.iter().map(|key| &key.expr.text).chain(&create.predicate) {
+        let read = pg::binding::columns_of(text);
+        if read.iter().any(|name| SYSTEM_COLUMNS.contains(&name.as_str()) && table.position(name).is_none()) {
+            return Err(SqlError::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "index creation on system columns is not supported",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Builds the descriptor of the index that a CREATE INDEX defines. The caller assigns its id.
+fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<IndexDescriptor> {
+    let names = create.keys.iter().map(plain).collect::<SqlResult<Vec<_>>>()?;
+    let positions = positions(&names, &table.columns, "")?;
+    let column = |(at, key): (&usize, &IndexKey)| IndexColumn {
+        at: *at,
+        descending: key.descending,
+        nulls_first: key.nulls_first,
+    };
+    let included = included(&create.included, &table.columns)?;
+    let name = match &create.name {
+        Some(name) => name.clone(),
+        None => {
+            let all = [positions.as_slice(), &included].concat();
+            catalog.free_name(&table.schema, [&table.name, &joined(table, &all)], "idx", &[])
+        }
+    };
+    Ok(IndexDescriptor {
+        id: 0,
+        name,
+        columns: positions.iter().zip(&create.keys).map(column).collect(),
+        included,
+        unique: create.unique,
+        nulls_distinct: !create.nulls_not_distinct,
+        constraint: false,
+        primary: false,
+        deferral: Deferral::Never,
+        hash_shards: crate::table::hint::hash_shards(&create.parameters)?.0,
+        public: true,
+        only_pruned: false,
+    })
+}
+
+/// Backfills the new index `codec` from the table's rows. Then replaces the descriptor `table` in `pending` with `new`,
+/// which includes that index.
+pub async fn fill_in(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    (table, new): (&Table, TableDescriptor),
+    codec: IndexCodec,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let (new, index) = (Arc::new(new), codec.descriptor.clone());
+    let unpublished = pending.unpublished.contains(&table.storage_id);
+    if unpublished {
+        pending.fill(table.storage_id);
+    }
+    let reader = transaction.reader(gateway, &[table]).await?;
+    let entries = (table.storage_id, index.id);
+    let snapshot = transaction.snapshot.filter(|at| !unpublished && pending.catalog.usable_from(table.id) <= *at);
+    let filled = transaction.guard.run(async {
+        transaction.backend.begins_progress("CREATE INDEX", table.id, index.id);
+        if let Some(older @ (_, at)) = transaction.txn.as_ref().zip(snapshot)
+            && backfill::load_at((gateway, &reader), older, &new, &codec, transaction).await?
+        {
+            return validate::unique(gateway, &new, &index).await.map(|()| at);
+        }
+        let has_entries = backfill::load((gateway, &reader), &new, codec, transaction).await?;
+        // `at` is the timestamp from which snapshots may use the index. Skip the request to PD for an empty index in a
+        // single-statement transaction: `reader` began after the table was locked, so its timestamp will do.
+        let at =
+            if has_entries || !transaction.single { gateway.client().timestamp().await? } else { reader.start_ts() };
+        validate::unique(gateway, &new, &index).await.map(|()| at)
+    });
+    let at = match filled.await {
+        Ok(at) => at,
+        Err(error) => {
+            gateway.collect_indexes(vec![entries]);
+            return Err(error);
+        }
+    };
+    pending.unpublished_indexes.push(entries);
+    if unpublished {
+        pending.put(new)
+    } else {
+        pending.put_indexed(new, index.id, at)
+    }
+    Ok(())
+}
+
+/// Sets the build state (delete-only, write-only or public) of the index with this id.
+pub fn set_state(table: &mut TableDescriptor, id: u32, public: bool, only_pruned: bool) {
+    table
+        .indexes
+        .iter_mut()
+        .filter(|index| index.id == id)
+        .for_each(|index| (index.public, index.only_pruned) = (public, only_pruned));
+    table
+        .expression_indexes
+        .iter_mut()
+        .filter(|index| index.id == id)
+        .for_each(|index| (index.public, index.only_pruned) = (public, only_pruned));
+}
+
+/// Builds the index with this id without blocking writers. `push` adds the index to a table's descriptor.
+pub async fn build_concurrently(
+    gateway: &Arc<Gateway>,
+    table: &Table,
+    (index, push): (u32, &(dyn Fn(&mut TableDescriptor) + Sync)),
+    (create, transaction): (&CreateIndex, &DdlTransaction<'_>),
+) -> SqlResult<()> {
+    let add = |table: &mut TableDescriptor| {
+        push(table);
+        set_state(table, index, false, true);
+    };
+    transaction.backend.begins_progress("CREATE INDEX CONCURRENTLY", table.id, index);
+    let label = Bytes::from(format!("CREATE INDEX CONCURRENTLY ON {}", create.table));
+    let (_, version) = change(gateway, table.id, Some(table.version), add).await?;
+    let ask = TableLockRequest { wait: true, timeout: transaction.lock_timeout, label };
+    let filled = transaction.guard.run(async {
+        gateway.publish(version).await?;
+        gateway.writers_ended(table.id, transaction.txn.as_ref(), &ask).await?;
+        let write = |table: &mut TableDescriptor| set_state(table, index, false, false);
+        let (written, version) = change(gateway, table.id, None, write).await?;
+        gateway.publish(version).await?;
+        gateway.writers_ended(table.id, transaction.txn.as_ref(), &ask).await?;
+        // `written` is the descriptor as stored: its schema name has a database prefix, and its functions are not
+        // resolved. Take both fields from the in-memory descriptor `table` instead.
+        let written =
+            TableDescriptor { schema: table.schema.clone(), family: table.family.clone(), ..(*written).clone() };
+        backfill::beside_writers(gateway, &Arc::new(written), index, transaction).await
+    });
+    if let Err(error) = filled.await {
+        abandon_build(gateway, table.id, index).await;
+        return Err(error);
+    }
+    let open = |table: &mut TableDescriptor| set_state(table, index, true, false);
+    let (table, version) = change(gateway, table.id, None, open).await?;
+    gateway.publish(version).await?;
+    match table.stored_indexes().any(|(id, _)| id == index) {
+        true => Ok(()),
+        false => Err(SqlError::serialization("Another session dropped the index while it was built.")),
+    }
+}
+
+/// Changes a table's descriptor in a separate transaction. Returns the new descriptor and the catalog version to
+/// publish. Fails with 40001 if the table's version is no longer `expected`.
+pub(crate) async fn change(
+    gateway: &Gateway,
+    id: u32,
+    expected: Option<u64>,
+    change: impl Fn(&mut TableDescriptor),
+) -> SqlResult<(Table, Version)> {
+    for _ in 0..CHANGE_ATTEMPTS {
+        let txn = gateway.client().begin().await?;
+        let catalog = store::catch_up(&txn, &gateway.known_catalog()).await?;
+        let table = catalog.by_id(id).filter(|table| expected.is_none_or(|version| version == table.version));
+        let table =
+            table.ok_or_else(|| SqlError::serialization("Another session changed the table at the same time."))?;
+        let mut new = (**table).clone();
+        change(&mut new);
+        new.version += 1;
+        let new = Arc::new(new);
+        let expected = BTreeMap::from([(id, table.version)]);
+        let changes = CatalogChanges { put: vec![Arc::clone(&new)], expected, ..Default::default() };
+        let changed = match gateway.write_catalog(&txn, &changes, None).await {
+            Ok(version) => {
+                let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
+                txn.commit(options).await.map(|_| version).map_err(SqlError::from)
+            }
+            Err(error) => Err(error),
+        };
+        match changed {
+            Ok(version) => return Ok((new, version)),
+            Err(error) if error.is_retryable() => {
+                txn.rollback();
+                gateway.config().clock.sleep(PAUSE).await;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Err(SqlError::serialization("The schema is being changed by too many statements at once."))
+}
+
+/// Returns an index whose concurrent build has failed to the delete-only state, in which it constrains no write.
+pub async fn abandon_build(gateway: &Gateway, table: u32, index: u32) {
+    let changed =
+        match change(gateway, table, None, |table: &mut TableDescriptor| set_state(table, index, false, true)).await {
+            Ok((_, version)) => gateway.publish(version).await,
+            Err(error) => Err(error),
+        };
+    if let Err(error) = changed {
+        tracing::warn!(table, index, %error, "writers go on maintaining an index that could not be built");
+    }
+}
+
+/// Rewords a unique violation as PostgreSQL reports it during an index build.
+pub fn not_created(error: SqlError) -> SqlError {
+    if error.sqlstate != SqlState::UNIQUE_VIOLATION {
+        return error;
+    }
+    let name = error.object.constraint.clone().unwrap_or_default();
+    let detail =
+        error.detail.as_deref().unwrap_or("Duplicate keys exist.").replace(" already exists.", " is duplicated.");
+    let (schema, table) = (error.object.schema.clone(), error.object.table.clone());
+    SqlError::new(SqlState::UNIQUE_VIOLATION, format!("could not create unique index \"{name}\""))
+        .with_detail(detail)
+        .with_table(&schema.unwrap_or_default(), &table.unwrap_or_default())
+        .with_constraint(&name)
+}
+
+/// Removes an index from a table, and schedules its entries for deletion.
+pub fn remove(pending: &mut PendingDdl, table: &Table, index: u32) {
+    let mut new = (**table).clone();
+    new.indexes.retain(|known| known.id != index);
+    new.version += 1;
+    pending.discard_index((table.storage_id, index));
+    pending.put(Arc::new(new));
+}

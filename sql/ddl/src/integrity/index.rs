@@ -1,0 +1,130 @@
+//! Compares an index with the rows of its table, in both directions. The integrity check reports the differences, and REINDEX removes them.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use catalog::{error::SqlResult, types::Datum};
+use gateway::thread::yield_now;
+use kv::{Scan, ScanOptions, Txn};
+use proto::KeyRange;
+use table::{
+    codec::{Entry, IndexCodec, TableCodec},
+    expression::SharedEvaluator,
+};
+
+/// Maximum number of rows or index entries in a batch. A batch is also no larger than one scan response.
+const BATCH_KEYS: usize = 1024;
+/// Maximum number of rows fetched by key at a time. Small because their size is unknown in advance.
+const FETCHED_ROWS: usize = 64;
+
+/// The keys and values of a range, in batches of bounded size.
+pub struct Batches {
+    scan: Scan,
+    page: VecDeque<(Bytes, Bytes)>,
+}
+
+impl Batches {
+    /// Starts a scan of `range` at the snapshot of `txn`.
+    pub fn new(txn: &Txn, range: KeyRange) -> Self {
+        Batches { scan: txn.scan(ScanOptions { range, ..Default::default() }), page: VecDeque::new() }
+    }
+
+    /// Returns the next batch of keys and values, which is never empty; `None` at the end of the range.
+    pub async fn next(&mut self) -> SqlResult<Option<Vec<(Bytes, Bytes)>>> {
+        // Reads from a local store may never suspend, so yield to let a cancel request be noticed.
+        yield_now().await;
+        while self.page.is_empty() {
+            let Some(page) = self.scan.next_page().await? else { return Ok(None) };
+            self.page.extend(page.rows);
+        }
+        Ok(Some(self.page.drain(..self.page.len().min(BATCH_KEYS)).collect()))
+    }
+}
+
+/// An entry that an index must have.
+pub struct ExpectedEntry<'r> {
+    /// The entry's key and value.
+    pub entry: Entry,
+    /// The row that the entry belongs to.
+    pub row: &'r [Datum],
+}
+
+/// An index and the rows of its table, as one transaction sees them.
+#[derive(Clone, Copy)]
+pub struct IndexComparison<'a> {
+    /// The transaction that reads the table's rows and the index's entries.
+    pub txn: &'a Txn,
+    /// Decodes the table's stored rows.
+    pub rows: &'a TableCodec,
+    /// The index to compare; it computes the entries that a row should have.
+    pub index: &'a IndexCodec,
+    /// Computes the index's expressions.
+    pub evaluator: SharedEvaluator<'a>,
+}
+
+impl IndexComparison<'_> {
+    /// Computes the distinct index entries of the row under `key`. Fails if an index expression raises an error.
+    pub fn entries_of<'r>(&self, key: &[u8], row: &'r [Datum]) -> SqlResult<Vec<ExpectedEntry<'r>>> {
+        let mut entries = self.index.entries(row, key, &self.evaluator)?;
+        entries.sort_by(|a, b| a.key.cmp(&b.key));
+        entries.dedup();
+        Ok(entries.into_iter().map(|entry| ExpectedEntry { entry, row }).collect())
+    }
+
+    /// Returns the `expected` entries that the index lacks. Each comes with `true` if another row's valid entry
+    /// occupies its key, which means a unique violation.
+    pub async fn missing<'r>(&self, expected: Vec<ExpectedEntry<'r>>) -> SqlResult<Vec<(ExpectedEntry<'r>, bool)>> {
+        let keys = Vec::from_iter(expected.iter().map(|expected| expected.entry.key.clone()));
+        let (mut stored, mut missing) = (Vec::with_capacity(keys.len()), Vec::new());
+        for keys in keys.chunks(BATCH_KEYS) {
+            stored.extend(self.txn.get_many(keys).await?);
+        }
+        for (expected, stored) in expected.into_iter().zip(stored) {
+            let is_duplicate = match stored {
+                Some(value) if value == expected.entry.value => continue,
+                Some(value) => self.dangling(vec![(expected.entry.key.clone(), value)]).await?.is_empty(),
+                None => false,
+            };
+            missing.push((expected, is_duplicate));
+        }
+        Ok(missing)
+    }
+
+    /// Returns the keys of the dangling index entries in `stored`: those that do not decode, whose row is gone, or
+    /// whose row does not produce them.
+    pub async fn dangling(&self, stored: Vec<(Bytes, Bytes)>) -> SqlResult<Vec<Bytes>> {
+        let (mut dangling, mut entries, mut row_keys) = (Vec::new(), Vec::new(), Vec::new());
+        for (key, value) in stored {
+            match self.index.row_key(&key, &value) {
+                Ok(row_key) => {
+                    row_keys.push(row_key);
+                    entries.push((key, value));
+                }
+                Err(_) => dangling.push(key),
+            }
+        }
+        for (entries, row_keys) in entries.chunks(FETCHED_ROWS).zip(row_keys.chunks(FETCHED_ROWS)) {
+            let rows = self.txn.get_many(row_keys).await?;
+            for (((key, value), row_key), row) in entries.iter().zip(row_keys).zip(rows) {
+                let own =
+                    row.map(|row| self.index.entries(&self.rows.decode(row_key, &row)?, row_key, &self.evaluator));
+                let is_own = |entry: &Entry| (&entry.key, &entry.value) == (key, value);
+                // If computing the row's entries fails, do not call this entry dangling. The row's check reports that.
+                if own.is_none_or(|own| own.is_ok_and(|own| !own.iter().any(is_own))) {
+                    dangling.push(key.clone());
+                }
+            }
+        }
+        Ok(dangling)
+    }
+
+    /// Counts the index's stored entries. If the table's rows account for all of them, the search for dangling entries
+    /// can be skipped.
+    pub async fn entry_count(&self) -> SqlResult<usize> {
+        let (mut batches, mut count) = (Batches::new(self.txn, self.index.form().range()), 0);
+        while let Some(batch) = batches.next().await? {
+            count += batch.len();
+        }
+        Ok(count)
+    }
+}

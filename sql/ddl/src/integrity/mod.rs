@@ -1,0 +1,285 @@
+//! Checks a table's stored rows against its indexes and constraints, for `flaredb.check_table`.
+//!
+//! ```text
+//!   each batch of rows   check NOT NULL, domains, CHECK, the partition bound, index entries and foreign keys
+//!   each index           if it has more entries than the rows need, look up the row of each entry
+//! ```
+//!
+//! The check reads one snapshot and takes no row locks. It skips invalid indexes and NOT VALID constraints, which
+//! guarantee nothing about stored rows.
+
+pub mod index;
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, Table,
+    error::{SqlError, SqlResult, SqlState},
+    name::quoted,
+    types::{Datum, FormatSettings, values},
+};
+use kv::Txn;
+use table::{
+    codec::IndexCodec,
+    constraint::{
+        exclusion::ExclusionSearch,
+        foreign::{orphan, orphans},
+        unique,
+    },
+    expression::SharedEvaluator,
+    reader::Reader,
+    write::{
+        Target,
+        target::{Violation, failing_row},
+    },
+};
+
+use self::index::{Batches, ExpectedEntry, IndexComparison};
+
+/// Maximum number of faults that one check reports. They are held in memory.
+pub const MAX_FAULTS: usize = 1000;
+
+/// The kind of inconsistency that the check has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FaultKind {
+    /// A stored row does not decode, or its key does not match its values.
+    CorruptRow,
+    /// An index lacks an entry of a row.
+    MissingEntry,
+    /// An index has an entry that no row accounts for.
+    DanglingEntry,
+    /// Several rows have the same value in a unique index.
+    Unique,
+    /// Two rows violate an exclusion constraint. Only one such pair is reported for each constraint.
+    Exclusion,
+    /// A NOT NULL column holds NULL.
+    NotNull,
+    /// A value violates a constraint of its domain.
+    Domain,
+    /// A row violates a CHECK constraint.
+    Check,
+    /// A row is outside of the bound of its partition.
+    Partition,
+    /// A row references a row that does not exist.
+    ForeignKey,
+}
+
+impl FaultKind {
+    /// Returns the name shown in the `kind` column of `flaredb.check_table`.
+    pub fn name(self) -> &'static str {
+        match self {
+            FaultKind::CorruptRow => "corrupt_row",
+            FaultKind::MissingEntry => "missing_entry",
+            FaultKind::DanglingEntry => "dangling_entry",
+            FaultKind::Unique => "unique",
+            FaultKind::Exclusion => "exclusion",
+            FaultKind::NotNull => "not_null",
+            FaultKind::Domain => "domain",
+            FaultKind::Check => "check",
+            FaultKind::Partition => "partition",
+            FaultKind::ForeignKey => "foreign_key",
+        }
+    }
+}
+
+/// A row of `flaredb.check_table`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fault {
+    /// The kind of inconsistency that was found.
+    pub kind: FaultKind,
+    /// The affected object: `table` for a table or partition, or `table.name` for an index, constraint or column.
+    pub object: String,
+    /// A sentence that describes the faulty row or entry.
+    pub detail: String,
+}
+
+/// Checks the integrity of a table and its partitions, and returns the first [`MAX_FAULTS`] inconsistencies. The caller
+/// must have locked these tables and those that they reference. Domain constraints are evaluated with the time and user
+/// in `settings`.
+pub async fn check(
+    catalog: &CatalogSnapshot,
+    reader: &Reader,
+    settings: &FormatSettings,
+    evaluator: SharedEvaluator<'_>,
+    table: u32,
+) -> SqlResult<Vec<Fault>> {
+    let mut faults = Vec::new();
+    for member in catalog.with_partitions(table) {
+        let target = Target::new(Table::clone(member));
+        let (target, txn) = (&target, reader.txn(member.storage_id));
+        TableCheck { catalog, reader, txn, target, settings, evaluator, faults: &mut faults }.run().await?;
+    }
+    Ok(faults)
+}
+
+/// The state of the integrity check of one table or partition.
+struct TableCheck<'a> {
+    catalog: &'a CatalogSnapshot,
+    reader: &'a Reader,
+    txn: &'a Txn,
+    target: &'a Target,
+    settings: &'a FormatSettings,
+    evaluator: SharedEvaluator<'a>,
+    faults: &'a mut Vec<Fault>,
+}
+
+impl TableCheck<'_> {
+    fn is_full(&self) -> bool {
+        self.faults.len() >= MAX_FAULTS
+    }
+
+    fn report(&mut self, kind: FaultKind, part: Option<&str>, detail: String) {
+        let table = quoted(&self.target.table.name);
+        let object = part.map_or_else(|| table.clone(), |part| format!("{table}.{}", quoted(part)));
+        if !self.is_full() {
+            self.faults.push(Fault { kind, object, detail });
+        }
+    }
+
+    fn report_row(&mut self, kind: FaultKind, part: Option<&str>, row: &[Datum], error: Option<SqlError>) {
+        let cause = error.map(|error| format!(" Error: {}.", error.message)).unwrap_or_default();
+        self.report(kind, part, failing_row(&self.target.table, row) + &cause);
+    }
+
+    async fn run(&mut self) -> SqlResult<()> {
+        let target = self.target;
+        let valid = target.indexes.iter().filter(|index| index.descriptor.public);
+        let mut indexes = Vec::from_iter(valid.map(|index| (index, 0)));
+        let mut batches = Batches::new(self.txn, target.table.rows());
+        while !self.is_full()
+            && let Some(batch) = batches.next().await?
+        {
+            let (keys, rows) = self.decode(batch);
+            rows.iter().for_each(|row| self.check_row(row));
+            self.check_domains(&rows);
+            for (index, present) in &mut indexes {
+                *present += self.check_entries_of(index, &keys, &rows).await?;
+            }
+            self.check_foreign_keys(&rows).await?;
+        }
+        for (index, present) in indexes {
+            if !self.is_full() {
+                self.check_index(index, present).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Decodes a batch into keys and rows. Corrupt rows are reported and left out.
+    fn decode(&mut self, batch: Vec<(Bytes, Bytes)>) -> (Vec<Bytes>, Vec<Vec<Datum>>) {
+        let (codec, mut keys, mut rows) = (&self.target.codec, Vec::new(), Vec::new());
+        for (key, value) in batch {
+            let has_key = |row: &[Datum]| self.target.table.key.iter().all(|at| !row[*at].is_null());
+            match codec.decode(&key, &value) {
+                Ok(row) if has_key(&row) && codec.key(&row).is_ok_and(|own| own == key) => {
+                    keys.push(key);
+                    rows.push(row);
+                }
+                decoded => {
+                    let why = decoded.err().map_or("its values have another key".into(), |error| error.message.clone());
+                    self.report(FaultKind::CorruptRow, None, format!("Row at key {key:x}: {why}."));
+                }
+            }
+        }
+        (keys, rows)
+    }
+
+    fn check_row(&mut self, row: &[Datum]) {
+        let (target, table, evaluator) = (self.target, &self.target.table, self.evaluator);
+        for (violation, error) in target.violations(row, &evaluator) {
+            let (kind, part) = match violation {
+                Violation::NotNull(at) => (FaultKind::NotNull, Some(table.columns[at].name.as_str())),
+                Violation::Check(name) if table.checks.iter().any(|own| own.name == name && own.not_valid) => continue,
+                Violation::Check(name) => (FaultKind::Check, Some(name)),
+                Violation::Partition => (FaultKind::Partition, None),
+            };
+            self.report_row(kind, part, row, error);
+        }
+    }
+
+    fn check_domains(&mut self, rows: &[Vec<Datum>]) {
+        let (target, catalog, facts) = (self.target, self.catalog, values::facts(self.settings, self.settings.now_us));
+        for (at, column) in target.table.visible() {
+            let (column_type, oid) = (column.column_type, column.column_type.pg_type.oid());
+            if !catalog.has_domain(oid) {
+                continue;
+            }
+            for row in rows {
+                let value = values::value(&row[at], column_type);
+                match value.and_then(|value| Ok(pg::io::check_domain(oid, &value, &facts)?)) {
+                    // Skip the column if its domain constraint reads tables, because such a constraint cannot be
+                    // evaluated here.
+                    Err(error) if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => break,
+                    Err(error) => self.report_row(FaultKind::Domain, Some(&column.name), row, Some(error)),
+                    Ok(()) => {}
+                }
+            }
+        }
+    }
+
+    /// Looks up the entries of rows in an index. Returns how many are present.
+    async fn check_entries_of(&mut self, index: &IndexCodec, keys: &[Bytes], rows: &[Vec<Datum>]) -> SqlResult<usize> {
+        let (name, mut expected) = (Some(index.descriptor.name.as_str()), Vec::new());
+        let comparison = IndexComparison { txn: self.txn, rows: &self.target.codec, index, evaluator: self.evaluator };
+        for (key, row) in keys.iter().zip(rows) {
+            match comparison.entries_of(key, row) {
+                Ok(entries) => expected.extend(entries),
+                Err(error) => self.report_row(FaultKind::MissingEntry, name, row, Some(error)),
+            }
+        }
+        let count = expected.len();
+        let missing = comparison.missing(expected).await?;
+        for (ExpectedEntry { row, .. }, is_duplicate) in &missing {
+            self.report_row(if *is_duplicate { FaultKind::Unique } else { FaultKind::MissingEntry }, name, row, None);
+        }
+        Ok(count - missing.len())
+    }
+
+    /// Checks an index for entries without a row, and for duplicates. `present` is the number of entries that were
+    /// found by looking up the table's rows in the index.
+    async fn check_index(&mut self, index: &IndexCodec, present: usize) -> SqlResult<()> {
+        let (txn, target, name) = (self.txn, self.target, Some(index.descriptor.name.as_str()));
+        let comparison = IndexComparison { txn, rows: &target.codec, index, evaluator: self.evaluator };
+        if comparison.entry_count().await? != present {
+            let mut batches = Batches::new(txn, index.form().range());
+            while !self.is_full()
+                && let Some(batch) = batches.next().await?
+            {
+                for key in comparison.dangling(batch).await? {
+                    self.report(FaultKind::DanglingEntry, name, format!("No row has the entry at key {key:x}."));
+                }
+            }
+        } else if index.exclusion().is_some() {
+            let evaluator = self.evaluator;
+            let search = ExclusionSearch { target, index, evaluator: &evaluator };
+            match search.validate(txn, self.catalog, self.settings).await {
+                Err(error) if error.sqlstate == SqlState::EXCLUSION_VIOLATION => {
+                    self.report(FaultKind::Exclusion, name, error.detail.clone().unwrap_or_default())
+                }
+                other => other?,
+            }
+        } else if index.descriptor.is_deferrable() {
+            let report = |error: SqlError| {
+                if error.sqlstate == SqlState::UNIQUE_VIOLATION {
+                    self.report(FaultKind::Unique, name, error.detail.clone().unwrap_or_default());
+                }
+                if self.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            };
+            unique::each_violation(txn, &target.table, &index.descriptor, report).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_foreign_keys(&mut self, rows: &[Vec<Datum>]) -> SqlResult<()> {
+        let (catalog, reader, child) = (self.catalog, self.reader, &self.target.table);
+        for key in &child.foreign_keys {
+            let Some(parent) = catalog.by_id(key.parent).filter(|_| key.validated) else { continue };
+            for values in orphans(|storage_id| reader.txn(storage_id), catalog, (child, parent), key, rows).await? {
+                let detail = orphan(child, parent, key, &values).detail.clone().unwrap_or_default();
+                self.report(FaultKind::ForeignKey, Some(&key.name), detail);
+            }
+        }
+        Ok(())
+    }
+}

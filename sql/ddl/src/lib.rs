@@ -1,0 +1,289 @@
+//! Schema changes (DDL), and their uncommitted state within a transaction.
+//!
+//! ```text
+//!   statement ──▶ PendingDdl: a private catalog, and what the commit will write to the system tables
+//!   COMMIT    ──▶ one kv transaction: descriptors + catalog version + the session's other writes
+//!             ──▶ PD publishes the version; every gateway acknowledges it, or its lease runs out
+//!             ──▶ the data of dropped and replaced tables is deleted
+//! ```
+//!
+//! As in PostgreSQL, a statement first locks the tables that it changes (`locks`, [`gateway::table_locks`]). It waits for
+//! the transactions that use them, and later ones wait until the change is published or rolled back.
+//!
+//! A table that is filled in bulk (TRUNCATE, COPY into a new table, ADD PRIMARY KEY) gets a new storage id, which is
+//! the prefix of its keys. Its rows are committed in batches under that id, and become visible with the new descriptor.
+//!
+//! ROLLBACK TO restores the pending changes as of the savepoint, and releases the table locks taken since
+//! (`savepoint`).
+
+pub mod access;
+pub mod cluster_version;
+pub mod command_report;
+pub mod comment;
+pub mod constraint;
+pub mod database;
+pub mod drop;
+mod expressions;
+pub mod index;
+pub mod integrity;
+pub mod locks;
+pub mod object;
+pub mod partition;
+pub mod replication;
+pub mod savepoint;
+pub mod table;
+pub mod type_name;
+pub mod upgrade;
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+};
+
+use catalog::{
+    CatalogSnapshot, Object, Roles, Sequence, Table,
+    access::Securable,
+    changes::CatalogChanges,
+    role::protection::{Protection, ProtectionChange, ProtectionKey},
+    user_types,
+};
+use proto::Timestamp;
+
+/// The uncommitted schema changes of a transaction.
+#[derive(Clone, Debug)]
+pub struct PendingDdl {
+    /// The catalog version that the changes are based on.
+    pub base_version: u64,
+    /// The catalog as the transaction sees it.
+    pub catalog: Arc<CatalogSnapshot>,
+    /// The search path and settings of the running statement, used to resolve the names in its expressions.
+    pub facts: Arc<pg::SessionSnapshot>,
+    /// The catalog changes that the commit writes.
+    pub changes: CatalogChanges,
+    /// The storage ids (key prefixes of tables) that this transaction has created and not yet committed.
+    pub unpublished: Vec<u32>,
+    /// The storage ids (key prefixes of tables) that this transaction created and then dropped again. Their rows must
+    /// be deleted, but the catalog needs no change, because no other session ever saw them.
+    pub discarded: Vec<u32>,
+    /// The old storage ids (key prefixes) of rewritten tables. Older snapshots may still read the rows stored there.
+    pub copied: Vec<u32>,
+    /// The indexes that this transaction has built on already committed tables, as (storage id, index id).
+    pub unpublished_indexes: Vec<(u32, u32)>,
+    /// The indexes that this transaction built and then dropped again, as (table's storage id, index id). Their entries
+    /// must be deleted.
+    pub discarded_indexes: Vec<(u32, u32)>,
+    /// For each new index of an existing table, by (table id, index id): the timestamp from which it is complete.
+    indexed: BTreeMap<(u32, u32), Timestamp>,
+    /// The number of write batches to each table that this transaction has created or rewritten, by storage id (key
+    /// prefix). ROLLBACK TO compares these counts to find the tables that were written since the savepoint.
+    fills: BTreeMap<u32, u64>,
+    created: Vec<u32>,
+    created_sequences: Vec<u32>,
+    created_objects: Vec<u32>,
+}
+
+impl PendingDdl {
+    /// Creates an empty set of changes on top of `base`.
+    pub fn new(base: &CatalogSnapshot) -> Self {
+        let mut catalog = base.clone();
+        catalog.private = true;
+        PendingDdl {
+            base_version: base.version,
+            catalog: Arc::new(catalog),
+            facts: Arc::default(),
+            changes: CatalogChanges::default(),
+            unpublished: Vec::new(),
+            discarded: Vec::new(),
+            copied: Vec::new(),
+            unpublished_indexes: Vec::new(),
+            discarded_indexes: Vec::new(),
+            indexed: BTreeMap::new(),
+            fills: BTreeMap::new(),
+            created: Vec::new(),
+            created_sequences: Vec::new(),
+            created_objects: Vec::new(),
+        }
+    }
+    /// Reapplies the uncommitted changes on top of `base`, a newer committed catalog, so that the transaction sees the
+    /// schema changes that others have committed meanwhile.
+    pub fn rebase(&mut self, base: &CatalogSnapshot) {
+        if base.version == self.base_version {
+            return;
+        }
+        self.changes.rebase(base);
+        let mut catalog = self.changes.applied_to(base);
+        catalog.private = true;
+        self.indexed.iter().for_each(|(index, at)| catalog.index_from(*index, *at));
+        (self.base_version, self.catalog) = (base.version, Arc::new(catalog));
+    }
+    /// Merges in the per-table write counts (`fills`) of `other`, keeping the higher count. This is needed because a
+    /// DDL statement works on a copy of the pending changes, while its functions count their writes in the original.
+    pub fn keep_fills_of(&mut self, other: &PendingDdl) {
+        for (storage_id, count) in &other.fills {
+            let own = self.fills.entry(*storage_id).or_default();
+            *own = (*own).max(*count);
+        }
+    }
+
+    /// Adds a new table.
+    pub fn create(&mut self, table: Table) {
+        self.created.push(table.id);
+        self.unpublished.push(table.storage_id);
+        self.put(table);
+    }
+    /// Replaces a table's descriptor in the transaction's catalog, and records the change for the commit.
+    pub fn put(&mut self, table: Table) {
+        self.expect(table.id);
+        Arc::make_mut(&mut self.catalog).put(Arc::clone(&table));
+        self.changes.put.retain(|known| known.id != table.id);
+        self.changes.put.push(table);
+    }
+    /// The tables that are new or changed since an earlier catalog of the transaction.
+    pub fn tables_since(&self, before: &CatalogSnapshot) -> impl Iterator<Item = &Table> {
+        let now = self.changes.put.iter().filter_map(|table| self.catalog.by_id(table.id));
+        now.filter(|table| before.by_id(table.id).is_none_or(|old| !Arc::ptr_eq(old, table)))
+    }
+
+    /// Replaces a table's descriptor with one that has a new storage id (key prefix). Marks the rows under the previous
+    /// storage id `old` for deletion.
+    pub fn replace_storage(&mut self, old: u32, table: Table) {
+        self.discard(old);
+        self.unpublished.push(table.storage_id);
+        self.put(table);
+    }
+    /// Replaces a table's descriptor with one that has the new index `index`. Only snapshots at or after `at` may use
+    /// that index.
+    pub fn put_indexed(&mut self, table: Table, index: u32, at: Timestamp) {
+        let id = (table.id, index);
+        self.put(table);
+        self.indexed.insert(id, at);
+        Arc::make_mut(&mut self.catalog).index_from(id, at);
+    }
+    /// Schedules the entries of a dropped index for deletion. `index` is (the table's storage id, the index id).
+    pub fn discard_index(&mut self, index: (u32, u32)) {
+        match self.unpublished_indexes.iter().position(|known| *known == index) {
+            Some(at) => self.discarded_indexes.push(self.unpublished_indexes.remove(at)),
+            None => self.changes.dropped_indexes.push(index),
+        }
+    }
+    /// Drops a table with its owned sequences, triggers, rules and comments.
+    pub fn drop(&mut self, table: &Table) {
+        self.expect(table.id);
+        Arc::make_mut(&mut self.catalog).remove(table.id);
+        self.changes.put.retain(|known| known.id != table.id);
+        if !self.created.contains(&table.id) {
+            self.changes.dropped.push(Arc::clone(table));
+        }
+        self.discard(table.storage_id);
+        for sequence in self.owned_sequences(table.id) {
+            self.drop_sequence(&sequence);
+        }
+        self.drop_parts(table.id);
+    }
+
+    /// Drops the triggers, rules and comments of a table or a sequence.
+    fn drop_parts(&mut self, relation: u32) {
+        let parts = self.catalog.users_of(relation).filter(|object| object.goes_with(relation));
+        Vec::from_iter(parts.map(|object| object.id)).into_iter().for_each(|object| self.drop_object(object));
+    }
+
+    /// Adds a new sequence.
+    pub fn create_sequence(&mut self, sequence: Sequence) {
+        self.created_sequences.push(sequence.id);
+        Arc::make_mut(&mut self.catalog).put_sequence(Arc::clone(&sequence));
+        self.changes.put_sequences.push(sequence);
+    }
+    /// Replaces a sequence's descriptor.
+    pub fn put_sequence(&mut self, old: &Sequence, new: Sequence) {
+        if old.value_id != new.value_id {
+            self.changes.ended_values.push(old.value_id);
+        }
+        Arc::make_mut(&mut self.catalog).put_sequence(Arc::clone(&new));
+        self.changes.put_sequences.retain(|known| known.id != new.id);
+        self.changes.put_sequences.push(new);
+    }
+    /// Drops a sequence.
+    pub fn drop_sequence(&mut self, sequence: &Sequence) {
+        Arc::make_mut(&mut self.catalog).remove_sequence(sequence.id);
+        self.changes.put_sequences.retain(|known| known.id != sequence.id);
+        self.changes.ended_values.push(sequence.value_id);
+        self.drop_parts(sequence.id);
+        if !self.created_sequences.contains(&sequence.id) {
+            self.changes.dropped_sequences.push(sequence.id);
+        }
+    }
+    /// Adds an object, or replaces its descriptor.
+    pub fn put_object(&mut self, object: Object) {
+        self.put_objects([object]);
+    }
+    /// Adds or replaces several objects at once, so that they may refer to each other.
+    pub fn put_objects(&mut self, objects: impl IntoIterator<Item = Object>) {
+        for object in objects {
+            match self.catalog.object(object.id) {
+                None => self.created_objects.push(object.id),
+                Some(_) if self.created_objects.contains(&object.id) => {}
+                Some(known) => _ = self.changes.expected.entry(known.id).or_insert(known.version),
+            }
+            self.changes.namesakes.extend(self.catalog.namesakes(&object).chain([object.id]));
+            self.changes.put_objects.retain(|known| known.id != object.id);
+            self.changes.put_objects.push(Arc::clone(&object));
+            Arc::make_mut(&mut self.catalog).put_object(object);
+        }
+        user_types::learn(&self.catalog);
+    }
+    /// Drops a catalog object other than a table or a sequence, such as a view, a type or a function.
+    pub fn drop_object(&mut self, id: u32) {
+        if Arc::make_mut(&mut self.catalog).remove_object(id).is_none() {
+            return;
+        }
+        self.changes.put_objects.retain(|known| known.id != id);
+        if !self.created_objects.contains(&id) {
+            self.changes.dropped_objects.push(id);
+        }
+    }
+    /// Replaces the catalog record that stores all roles and the cluster-wide settings.
+    pub fn put_roles(&mut self, mut roles: Roles) {
+        if self.changes.roles.is_none() {
+            self.changes.base_roles = Some(Arc::clone(self.catalog.roles()));
+            roles.version += 1;
+        }
+        let roles = Arc::new(roles);
+        Arc::make_mut(&mut self.catalog).set_roles(Arc::clone(&roles));
+        self.changes.roles = Some(roles);
+    }
+    /// Sets an object's owner, ACLs and row security policies. If all have their default values, no record is stored.
+    pub fn protect(&mut self, object: &Securable, mut protection: Protection) {
+        protection.columns.retain(|_, acl| !acl.items.is_empty());
+        let record = (protection != object.initial_protection()).then(|| Arc::new(protection));
+        self.put_protection(self.catalog.protection_key(object), record);
+    }
+    fn put_protection(&mut self, key: ProtectionKey, after: Option<Arc<Protection>>) {
+        let before = self.catalog.protections().get(&key).cloned();
+        if before != after {
+            Arc::make_mut(&mut self.catalog).put_protection(key, after.clone());
+            self.changes.protections.entry(key).or_insert(ProtectionChange { before, after: None }).after = after;
+        }
+    }
+    /// Returns the sequences that are owned by the table's columns (serial, identity or OWNED BY).
+    pub fn owned_sequences(&self, table: u32) -> Vec<Sequence> {
+        let owned = |sequence: &&Sequence| sequence.owner.is_some_and(|owner| owner.table == table);
+        self.catalog.sequences().filter(owned).cloned().collect()
+    }
+    /// Records a table's descriptor at its first change, so that the commit can detect and merge a concurrent change.
+    fn expect(&mut self, table: u32) {
+        if let (Some(known), false) = (self.catalog.by_id(table), self.created.contains(&table))
+            && let Entry::Vacant(expected) = self.changes.expected.entry(table)
+        {
+            expected.insert(known.version);
+            self.changes.base_tables.insert(table, Arc::clone(known));
+        }
+    }
+    fn discard(&mut self, storage_id: u32) {
+        if self.unpublished.contains(&storage_id) {
+            self.unpublished.retain(|known| *known != storage_id);
+            self.discarded.push(storage_id);
+        } else {
+            self.changes.garbage.push(storage_id);
+        }
+    }
+}

@@ -1,0 +1,331 @@
+//! Determines the table locks of a DDL statement, with the same modes as PostgreSQL. Pure logic, without I/O.
+//!
+//! An unknown name locks nothing. The statement itself reports or skips it.
+
+use catalog::{
+    CatalogSnapshot, Entity, Sequence, Table, TableDescriptor, access::Securable, dependency::DropClosure,
+    descriptor::TEMPORARY, name::RelationName, role::acl, table_locks::Mode,
+};
+use pg::{
+    ObjectKind,
+    ddl::{
+        AlterAction, AlterTable, ColumnAction, Constraint, CreateTable, Ddl, DetachMode, ExpressionForm, Hint,
+        TableTarget,
+    },
+};
+
+use super::{drop::Request, partition};
+use crate::table::{alter, alter_table};
+
+/// Returns the ids of the tables and sequences to lock, with their modes, in statement order.
+pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+    let mut locks = Locks { catalog, found: Vec::new() };
+    match statement {
+        Ddl::CreateTable(create) => locks.create_table(create),
+        Ddl::CreateIndex(create) => {
+            let mode = if create.concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
+            locks.named(&create.table, mode);
+        }
+        Ddl::Truncate(truncate) => {
+            truncate.tables.iter().for_each(|target| locks.truncate(target, truncate.cascade));
+            for sequence in catalog.sequences().filter(|_| truncate.restart_identity) {
+                if sequence.owner.is_some_and(|owner| locks.found.contains(&(owner.table, Mode::AccessExclusive))) {
+                    locks.sequence(sequence, Mode::AccessExclusive);
+                }
+            }
+        }
+        Ddl::AlterTable(alter) => locks.alter(alter),
+        Ddl::AlterSequence(alter) => locks.named_sequence(&alter.name, Mode::ShareRowExclusive),
+        Ddl::RebuildKeys(name) => _ = locks.named(name, Mode::AccessExclusive),
+        Ddl::CreateSequence(_) => {}
+    }
+    locks.found
+}
+
+/// Returns the id of the statement's table if it can be rewritten online, while other sessions write to it. That
+/// requires:
+///
+/// - a single ALTER COLUMN TYPE, on a table without children;
+/// - for a primary key column, at most a plain cast in USING, because old and new rows are matched by key;
+/// - no NOT VALID check, because copying a concurrently updated row would fail if the row violates it.
+pub fn online(statement: &Ddl, catalog: &CatalogSnapshot) -> Option<u32> {
+    let Ddl::AlterTable(alter) = statement else { return None };
+    let [AlterAction::AlterColumn(name, ColumnAction::SetType { using, collation, .. })] = &alter.actions[..] else {
+        return None;
+    };
+    let table = alter_table::table(catalog, alter)?;
+    let is_cast =
+        using.as_ref().is_none_or(|using| matches!(&using.form, ExpressionForm::ColumnCast(cast) if cast == name));
+    // Keys under a nondeterministic collation do not contain their texts.
+    let merges = table.key.iter().any(|at| table.columns[*at].collator.is_some_and(|own| !own.is_deterministic()));
+    let keeps_keys = !merges && ((is_cast && collation.is_none()) || !table.key.contains(&table.position(name)?));
+    // An online rewrite copies concurrent changes outside of any session. So no constraint or index expression may need
+    // a session for its evaluation.
+    let is_checked =
+        table.checks.iter().all(|check| !check.not_valid) && !table.family.callable.has_session_expression();
+    (keeps_keys && is_checked && table.family.children.is_empty() && !table.is_temporary()).then_some(table.id)
+}
+
+/// Returns the table locks that a DROP needs: one on each table that it drops or changes.
+pub fn of_drop(request: &Request, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+    let mut locks = Locks { catalog, found: Vec::new() };
+    locks.dropped(request);
+    locks.found
+}
+
+/// Returns the table locks for DDL on a type, a view or a trigger. The lock of CREATE TRIGGER blocks writers.
+pub fn of_definition(sql: &str, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+    if let Some(alter) = crate::object::stored_type::AlterStoredType::of(sql) {
+        return alter.locks(catalog);
+    }
+    let Some(parsed) = pg::parse(sql).ok().and_then(|mut all| all.pop()) else { return Vec::new() };
+    if let Some(view) = parsed.altered_relation().and_then(|(schema, name)| catalog.view(schema.as_deref(), &name)) {
+        let is_owner = Securable::object(view).is_some_and(|found| catalog.check_owner(&found).is_ok());
+        return Vec::from_iter(is_owner.then_some((view.id, Mode::AccessExclusive)));
+    }
+    let table = parsed.triggered_table().and_then(|(schema, name)| catalog.resolve(schema.as_deref(), &name).ok());
+    // Take no lock for a user without the privilege; the statement reports the error later.
+    let is_allowed = |table: &&Table| {
+        let object = Securable::table(table);
+        catalog.check_owner(&object).or_else(|_| catalog.check(&object, acl::TRIGGER)).is_ok()
+    };
+    let members = table.filter(is_allowed).into_iter().flat_map(|table| catalog.with_partitions(table.id));
+    members.map(|member| (member.id, Mode::ShareRowExclusive)).collect()
+}
+
+struct Locks<'a> {
+    catalog: &'a CatalogSnapshot,
+    found: Vec<(u32, Mode)>,
+}
+
+impl<'a> Locks<'a> {
+    fn add(&mut self, table: u32, mode: Mode) {
+        if !self.found.contains(&(table, mode)) {
+            self.found.push((table, mode));
+        }
+    }
+
+    /// Locks a table and its partitions.
+    fn whole(&mut self, table: u32, mode: Mode) {
+        self.catalog.with_partitions(table).iter().for_each(|member| self.add(member.id, mode));
+    }
+
+    fn named(&mut self, name: &RelationName, mode: Mode) -> Option<&'a Table> {
+        let table = self.catalog.relation(name).ok()?;
+        self.whole(table.id, mode);
+        Some(table)
+    }
+
+    /// Locks a sequence, unless it is temporary and so private to the session.
+    fn sequence(&mut self, sequence: &Sequence, mode: Mode) {
+        if !sequence.schema.starts_with(TEMPORARY) {
+            self.add(sequence.id, mode);
+        }
+    }
+
+    fn named_sequence(&mut self, name: &RelationName, mode: Mode) {
+        if let Ok(sequence) = self.catalog.resolve_sequence(name.schema.as_deref(), &name.name) {
+            self.sequence(sequence, mode);
+        }
+    }
+
+    /// Locks a parent table that gains or loses a partition or an inheritance child.
+    fn parent(&mut self, table: &TableDescriptor) {
+        self.add(table.id, Mode::AccessExclusive);
+        self.around_parent(table);
+    }
+
+    /// Locks the other tables that a new partition of `table` affects: the default partition, and the tables that the
+    /// foreign keys of `table` reference.
+    fn around_parent(&mut self, table: &TableDescriptor) {
+        self.defaults(table);
+        table.foreign_keys.iter().for_each(|key| self.whole(key.parent, Mode::ShareRowExclusive));
+    }
+
+    /// Locks the default partition of `table`, including any subpartitions.
+    fn defaults(&mut self, table: &TableDescriptor) {
+        let children = table.family.children.iter().filter_map(|id| self.catalog.by_id(*id));
+        children
+            .filter(|child| partition::is_default(child))
+            .for_each(|default| self.below(default.id, Mode::AccessExclusive));
+    }
+
+    /// Locks a table and all its descendants.
+    fn below(&mut self, table: u32, mode: Mode) {
+        self.catalog.descendants(table).iter().for_each(|member| self.add(member.id, mode));
+    }
+
+    fn create_table(&mut self, create: &CreateTable) {
+        let catalog = self.catalog;
+        for parent in create.parents.iter().filter_map(|name| catalog.relation(name).ok()) {
+            match parent.family.partitioned_by {
+                Some(_) => self.parent(parent),
+                None => self.add(parent.id, Mode::ShareUpdateExclusive),
+            }
+        }
+        self.referenced(&create.constraints);
+    }
+
+    /// Locks the tables that new foreign keys reference.
+    fn referenced(&mut self, constraints: &[Constraint]) {
+        for key in constraints.iter().filter_map(Constraint::foreign_key) {
+            self.named(&key.parent, Mode::ShareRowExclusive);
+        }
+    }
+
+    /// Locks the tables that a DROP affects. The named ones come first, so that they are locked in statement order.
+    fn dropped(&mut self, request: &Request) {
+        let catalog = self.catalog;
+        let Ok(closure) = DropClosure::of(catalog, &request.named) else { return };
+        for address in request.named.iter().copied().chain(closure.addresses().rev()) {
+            let Some(entity) = catalog.entity(address) else { continue };
+            entity.table().into_iter().for_each(|table| self.add(table.id, Mode::AccessExclusive));
+            match entity {
+                Entity::Table(table) => {
+                    for parent in table.family.parents.iter().filter_map(|id| catalog.by_id(*id)) {
+                        self.add(parent.id, Mode::AccessExclusive);
+                        self.defaults(parent);
+                    }
+                }
+                // Foreign keys refer to columns by position, so dropping a column also changes the referencing tables.
+                Entity::Column(table, _) => {
+                    self.children(table);
+                    self.row_type_users(table.id);
+                }
+                Entity::Constraint(table, name) => {
+                    let keys = table.foreign_keys.iter().filter(|key| key.name == name);
+                    keys.for_each(|key| self.whole(key.parent, Mode::AccessExclusive));
+                }
+                Entity::Sequence(sequence) => self.sequence(sequence, Mode::AccessExclusive),
+                Entity::Object(view) if view.kind == ObjectKind::View => self.add(view.id, Mode::AccessExclusive),
+                Entity::Object(object) if matches!(object.kind, ObjectKind::Trigger | ObjectKind::Rule) => {
+                    object.rule_of.into_iter().for_each(|table| self.whole(table, Mode::ShareRowExclusive));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Locks the tables that store values of the row type of a table or of its descendants.
+    fn row_type_users(&mut self, table: u32) {
+        let catalog = self.catalog;
+        for member in catalog.descendants(table) {
+            crate::object::domain::columns(catalog, member.id)
+                .for_each(|(user, _)| self.add(user.id, Mode::AccessExclusive));
+        }
+    }
+
+    fn children(&mut self, table: &TableDescriptor) {
+        table.family.referrers.iter().for_each(|child| self.add(*child, Mode::AccessExclusive));
+    }
+
+    fn truncate(&mut self, target: &TableTarget, cascade: bool) {
+        let Ok(table) = self.catalog.relation(&target.name) else { return };
+        let mut reached = if target.only { vec![table] } else { self.catalog.visible_descendants(table.id) };
+        reached.iter().for_each(|member| self.add(member.id, Mode::AccessExclusive));
+        let mut at = 0;
+        while let Some(table) = reached.get(at).copied().filter(|_| cascade) {
+            at += 1;
+            for child in table.family.referrers.iter().filter_map(|id| self.catalog.by_id(*id)) {
+                if !reached.iter().any(|known| known.id == child.id) {
+                    reached.push(child);
+                    self.add(child.id, Mode::AccessExclusive);
+                }
+            }
+        }
+    }
+
+    fn alter(&mut self, alter: &AlterTable) {
+        let Some(table) = alter_table::table(self.catalog, alter) else {
+            return self.named_sequence(&alter.name, Mode::AccessExclusive);
+        };
+        // Lock the table in the strongest mode that any subcommand needs. Upgrading the lock later could deadlock.
+        let mode = |action| alter_mode(action, table.name != alter.name.name);
+        alter.actions.iter().filter_map(mode).max().into_iter().for_each(|mode| self.add(table.id, mode));
+        let of_children = alter.actions.iter().filter(|action| action.recurses()).filter_map(mode).max();
+        of_children.into_iter().for_each(|mode| self.below(table.id, mode));
+        let reshapes =
+            |action: &AlterAction| matches!(action, AlterAction::AddColumn { .. } | AlterAction::DropColumn { .. });
+        if alter.actions.iter().any(reshapes) {
+            self.row_type_users(table.id);
+        }
+        for action in &alter.actions {
+            self.referenced(action.constraints());
+            // Adding a primary key removes the hidden row id column, which can shift other columns. Foreign keys refer
+            // to columns by position, so lock the referencing tables too.
+            if action.constraints().iter().any(|new| matches!(new, Constraint::Key(key) if key.primary)) {
+                self.children(table);
+            }
+            match action {
+                AlterAction::ValidateConstraint(name) => {
+                    let key = table.foreign_keys.iter().find(|key| key.name == *name);
+                    key.into_iter().for_each(|key| self.whole(key.parent, Mode::RowShare));
+                }
+                AlterAction::DropConstraint { .. } | AlterAction::DropColumn { .. } => {
+                    alter::dropped_by(table, action).iter().for_each(|request| self.dropped(request))
+                }
+                AlterAction::AttachIndex(other) => {
+                    // The descriptors of the partition and of all tables above it may change.
+                    let catalog = self.catalog;
+                    let partition = catalog.table_of_index(other.schema.as_deref(), &other.name);
+                    let chain = Vec::from_iter(partition.into_iter().flat_map(|own| catalog.upwards(own.id)));
+                    chain.into_iter().rev().for_each(|member| self.add(member.id, Mode::ShareUpdateExclusive));
+                }
+                AlterAction::AlterColumn(name, change) => {
+                    let mode = match change {
+                        ColumnAction::SetIdentity(_) => Mode::ShareRowExclusive,
+                        ColumnAction::DropIdentity { .. } => Mode::AccessExclusive,
+                        _ => continue,
+                    };
+                    let column = table.columns.iter().find(|column| column.name == *name && column.identity.is_some());
+                    if let Some(sequence) = column.and_then(|column| self.catalog.sequence(column.sequence?)) {
+                        self.sequence(sequence, mode);
+                    }
+                }
+                AlterAction::Attach(partition, _) => {
+                    self.around_parent(table);
+                    self.named(partition, Mode::AccessExclusive);
+                    let referrers = self.catalog.upwards(table.id).flat_map(|above| &above.family.referrers);
+                    Vec::from_iter(referrers.copied())
+                        .into_iter()
+                        .for_each(|child| self.add(child, Mode::ShareRowExclusive));
+                }
+                AlterAction::Detach { partition, mode: DetachMode::Concurrently } => {
+                    self.named(partition, Mode::ShareUpdateExclusive);
+                    table.family.referrers.iter().for_each(|child| self.add(*child, Mode::Share));
+                }
+                AlterAction::Detach { partition, mode: DetachMode::Finalize } => {
+                    self.named(partition, Mode::AccessExclusive);
+                    self.defaults(table);
+                }
+                AlterAction::Inherit(parent) if let Ok(parent) = self.catalog.relation(parent) => {
+                    self.add(parent.id, Mode::ShareUpdateExclusive)
+                }
+                _ if let Some(other) = action.relative().and_then(|name| self.catalog.relation(name).ok()) => {
+                    self.parent(table);
+                    self.below(other.id, Mode::AccessExclusive);
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Returns the table lock mode that an ALTER subcommand needs, if any. `of_index` is true if the statement names an
+/// index of the table rather than the table.
+fn alter_mode(action: &AlterAction, of_index: bool) -> Option<Mode> {
+    Some(match action {
+        AlterAction::AttachIndex(_) => return None,
+        _ if of_index => Mode::ShareUpdateExclusive,
+        AlterAction::Detach { mode: DetachMode::Concurrently | DetachMode::Finalize, .. }
+        | AlterAction::Attach(..)
+        | AlterAction::Hint(
+            Hint::Parameters(_) | Hint::Statistics(..) | Hint::Cluster(_) | Hint::ColumnParameters(..),
+        )
+        | AlterAction::ValidateConstraint(_) => Mode::ShareUpdateExclusive,
+        AlterAction::SwitchTriggers(..)
+        | AlterAction::SwitchRule(..)
+        | AlterAction::AddConstraint { constraint: Constraint::ForeignKey(_), .. } => Mode::ShareRowExclusive,
+        _ => Mode::AccessExclusive,
+    })
+}

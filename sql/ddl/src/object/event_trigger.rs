@@ -1,0 +1,87 @@
+//! CREATE and ALTER EVENT TRIGGER, and the choice of the triggers that an event fires (PostgreSQL manual, chapter 40).
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, ObjectDescriptor,
+    access::{Class, Securable, denied},
+    analyzer_catalog,
+    error::{SqlError, SqlResult, SqlState},
+    object::properties::{EventTrigger, Properties},
+};
+use gateway::Gateway;
+use pg::{
+    ObjectKind,
+    ddl::{DdlEvent, EventTriggerAction, EventTriggerStatement, ObjectReference},
+};
+use system::object_address;
+
+use crate::{PendingDdl, replication::publication::check_unused};
+
+/// Runs a statement about an event trigger, adding its changes to `pending`. Returns the command tag.
+pub async fn run(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    statement: &EventTriggerStatement,
+) -> SqlResult<&'static str> {
+    let (catalog, name) = (Arc::clone(&pending.catalog), &statement.name);
+    if let EventTriggerAction::Create { event, tags, function } = &statement.action {
+        if !catalog.is_superuser() {
+            return Err(denied(format!("permission denied to create event trigger \"{name}\""))
+                .with_hint("Must be superuser to create an event trigger."));
+        }
+        check_unused(&catalog, Class::EventTrigger, name)?;
+        let objects = vec![trigger_function(&catalog, function)?];
+        let (event, tags) = (event.name().to_owned(), tags.clone());
+        let own = Properties::EventTrigger(EventTrigger { event, tags, enabled: b'O'.into(), comment: String::new() });
+        let id = gateway.new_ids(1).await?;
+        let object = ObjectDescriptor::with_properties(id, ObjectKind::EventTrigger, name.clone(), Some(own));
+        pending.put_object(Arc::new(ObjectDescriptor { objects, ..object }));
+        return Ok(statement.tag());
+    }
+    let object = catalog.unqualified(Class::EventTrigger, name)?;
+    Securable::object(object).iter().try_for_each(|found| catalog.check_owner(found))?;
+    let (mut own, mut name) = (object.event_trigger().cloned().unwrap_or_default(), name.clone());
+    match &statement.action {
+        EventTriggerAction::Create { .. } => {}
+        EventTriggerAction::Enable(letter) => own.enabled = u32::from(*letter),
+        EventTriggerAction::Comment(text) => own.comment.clone_from(text),
+        EventTriggerAction::Rename(new) => {
+            check_unused(&catalog, Class::EventTrigger, new)?;
+            name.clone_from(new);
+        }
+    }
+    pending.put_object(Arc::new(ObjectDescriptor { name, ..object.changed(Properties::EventTrigger(own)) }));
+    Ok(statement.tag())
+}
+
+/// Returns the id of the function with this name and no arguments. Fails with 42883 if there is none, and with 42P17
+/// unless it returns `event_trigger`.
+fn trigger_function(catalog: &Arc<CatalogSnapshot>, name: &[String]) -> SqlResult<u32> {
+    let reference = ObjectReference { arguments: Some(Vec::new()), ..ObjectReference::new("function", name.to_vec()) };
+    let Some(id) = pg::oids::object_of(object_address::resolve(catalog, &reference)?.oid) else {
+        return Err(wrong_result(name));
+    };
+    if catalog.object(id).is_some_and(|function| function.schema.starts_with(catalog::descriptor::TEMPORARY)) {
+        return Err(SqlError::unsupported("an event trigger with a temporary function"));
+    }
+    if analyzer_catalog::about(id, catalog)?.returns_event_trigger(id) { Ok(id) } else { Err(wrong_result(name)) }
+}
+
+fn wrong_result(function: &[String]) -> SqlError {
+    SqlError::new(SqlState("42P17"), format!("function {} must return type event_trigger", function.join(".")))
+}
+
+/// Returns the ids of the functions that an event of the command `tag` calls, in the order of their triggers' names.
+pub fn functions(catalog: &CatalogSnapshot, event: DdlEvent, tag: &str) -> Vec<u32> {
+    let letters = [b'A', if catalog.searched().actor.replica { b'R' } else { b'O' }].map(u32::from);
+    let fires = |own: &EventTrigger| {
+        own.event == event.name()
+            && letters.contains(&own.enabled)
+            && (own.tags.is_empty() || own.tags.iter().any(|listed| listed == tag))
+    };
+    let all = catalog.of_kind(ObjectKind::EventTrigger);
+    let mut triggers = Vec::from_iter(all.filter(|object| object.event_trigger().is_some_and(fires)));
+    triggers.sort_by(|one, other| one.name.cmp(&other.name));
+    triggers.into_iter().flat_map(|object| object.objects.iter().copied()).collect()
+}

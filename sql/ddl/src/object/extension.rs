@@ -1,0 +1,210 @@
+//! CREATE, ALTER and COMMENT ON EXTENSION (PostgreSQL manual, 38.17).
+//!
+//! An extension's script creates its objects like ordinary statements. Each member records its extension, and can only
+//! be dropped together with it.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use catalog::{
+    CatalogSnapshot, Object, ObjectDescriptor,
+    access::{Securable, all_privileges},
+    analyzer_catalog,
+    descriptor::PUBLIC_SCHEMA,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    role::{acl, protection::Protection},
+};
+use gateway::Gateway;
+use pg::{
+    ObjectKind,
+    extensions::{CreateExtension, Extension, Statement},
+};
+
+use crate::PendingDdl;
+
+/// The name of the extension that is preinstalled in every database.
+const LANGUAGE: &str = "plpgsql";
+
+/// Runs CREATE, ALTER or COMMENT ON EXTENSION, adding its catalog changes to `pending`. Returns notices for the client.
+pub async fn run(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    statement: Statement,
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<Vec<SqlError>> {
+    match statement {
+        Statement::Create(create) => self::create(gateway, pending, &create, facts).await,
+        Statement::Drop { .. } => Err(SqlError::internal("DROP EXTENSION is a request to drop")),
+        Statement::Update { name, version } => update(gateway, pending, (&name, version.as_deref()), facts).await,
+        // Old dumps contain COMMENT ON EXTENSION plpgsql. Accept and ignore it.
+        Statement::Comment { name, .. } if name == LANGUAGE => Ok(Vec::new()),
+        Statement::Comment { name, text } => {
+            let (object, _) = resolve(&pending.catalog, &name)?;
+            let others = vec![text.unwrap_or_default()];
+            pending.put_object(Arc::new(ObjectDescriptor { others, version: object.version + 1, ..(*object).clone() }));
+            Ok(Vec::new())
+        }
+    }
+}
+
+fn notice(state: SqlState, message: String) -> SqlError {
+    SqlError::notice(Severity::Notice, state, message)
+}
+
+/// Looks up an installed extension. Fails with 42704 if there is none of that name, and 42501 unless the user owns it.
+pub(crate) fn resolve(catalog: &CatalogSnapshot, name: &str) -> SqlResult<(Object, &'static Extension)> {
+    if name == LANGUAGE {
+        return Err(SqlError::unsupported(format!("a change of the extension {LANGUAGE}")));
+    }
+    let found = catalog.of_kind(pg::ObjectKind::Extension).find(|known| known.name == name).cloned();
+    let found = found.and_then(|object| Some((object, pg::extensions::named(name)?)));
+    let missing = || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist"));
+    let (object, known) = found.ok_or_else(missing)?;
+    Securable::object(&object).iter().try_for_each(|extension| catalog.check_owner(extension))?;
+    Ok((object, known))
+}
+
+fn check_version(extension: &Extension, version: Option<&str>) -> SqlResult<()> {
+    match version.filter(|version| *version != extension.version) {
+        Some(version) => {
+            let name = extension.name;
+            let message =
+                format!("extension \"{name}\" has no installation script nor update path for version \"{version}\"");
+            Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the schema for a new extension's members. Fails with 3F000 if there is none.
+fn schema_for(
+    catalog: &catalog::CatalogSnapshot,
+    create: &CreateExtension,
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<String> {
+    let missing = |message: &str| SqlError::new(SqlState::INVALID_SCHEMA_NAME, message);
+    match &create.schema {
+        Some(schema) if !catalog.has_schema(schema) => Err(missing(&format!("schema \"{schema}\" does not exist"))),
+        Some(schema) => Ok(schema.clone()),
+        None => facts
+            .schemas
+            .first()
+            .filter(|first| *first != catalog::name::INFORMATION_SCHEMA)
+            .cloned()
+            .ok_or_else(|| missing("no schema has been selected to create in")),
+    }
+}
+
+async fn create(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    create: &CreateExtension,
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<Vec<SqlError>> {
+    let name = &create.name;
+    if name == LANGUAGE || pending.catalog.of_kind(pg::ObjectKind::Extension).any(|known| known.name == *name) {
+        let message = format!("extension \"{name}\" already exists");
+        return match create.if_not_exists {
+            true => Ok(vec![notice(SqlState::DUPLICATE_OBJECT, format!("{message}, skipping"))]),
+            false => Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message)),
+        };
+    }
+    let schema = schema_for(&pending.catalog, create, facts)?;
+    let Some(extension) = pg::extensions::named(name) else {
+        let known: Vec<&str> = pg::extensions::ALL.iter().map(|known| known.name).collect();
+        let message = format!("extension \"{name}\" is not available");
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+            .with_detail(format!("FlareDB has the extensions {LANGUAGE}, {}.", known.join(", "))));
+    };
+    check_version(extension, create.version.as_deref())?;
+    // Check the user's CREATE privilege on the schema here. The usual check of new objects does not cover an
+    // extension's, because they belong to `postgres`.
+    if schema != PUBLIC_SCHEMA {
+        pending.catalog.check(&pending.catalog.securable_schema(&schema)?, acl::CREATE)?;
+    }
+    let statements = extension.statements()?;
+    let id = gateway.new_ids(1 + statements.len() as u32).await?;
+    let object = ObjectDescriptor {
+        id,
+        kind: ObjectKind::Extension,
+        schema: schema.clone(),
+        name: name.clone(),
+        version: 1,
+        statements: vec![format!("CREATE EXTENSION \"{name}\"")],
+        path: vec![schema],
+        tables: Vec::new(),
+        objects: Vec::new(),
+        others: vec![extension.comment.to_owned()],
+        rule_of: None,
+        extension: None,
+        is_bound: false,
+        properties: None,
+    };
+    add_members(pending, &object, (id + 1, &statements), facts)?;
+    pending.put_object(Arc::new(object));
+    Ok(Vec::new())
+}
+
+/// Runs ALTER EXTENSION … UPDATE: adds the members that the release which installed the extension did not have.
+async fn update(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    (name, version): (&str, Option<&str>),
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<Vec<SqlError>> {
+    let (object, known) = resolve(&pending.catalog, name)?;
+    check_version(known, version)?;
+    let members = pending.catalog.objects().filter(|member| member.extension == Some(object.id));
+    let installed =
+        BTreeSet::from_iter(members.filter_map(|member| Some(member.statements.first()?.trim().to_owned())));
+    let mut missing = known.statements()?;
+    missing.retain(|statement| !installed.contains(statement.text().trim()));
+    if missing.is_empty() {
+        let message = format!("version \"{}\" of extension \"{name}\" is already installed", known.version);
+        return Ok(vec![notice(SqlState::SUCCESS, message)]);
+    }
+    let first_id = gateway.new_ids(missing.len() as u32).await?;
+    add_members(pending, &object, (first_id, &missing), facts)?;
+    // The new version makes concurrent updates of the extension conflict.
+    pending.put_object(Arc::new(ObjectDescriptor { version: object.version + 1, ..(*object).clone() }));
+    Ok(Vec::new())
+}
+
+/// Runs statements of an extension's script. The objects that they create get consecutive ids.
+fn add_members(
+    pending: &mut PendingDdl,
+    extension: &ObjectDescriptor,
+    (first_id, statements): (u32, &[pg::ParsedStatement]),
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<()> {
+    let mut names = Arc::unwrap_or_clone(analyzer_catalog::for_definition(
+        &Vec::from_iter(statements.iter().map(pg::ParsedStatement::text)).join(";"),
+        &pending.catalog,
+    )?);
+    let facts = pg::SessionSnapshot { schemas: vec![extension.schema.clone()], ..facts.clone() };
+    let mut made = Vec::new();
+    for (id, statement) in (first_id..).zip(statements) {
+        let nothing = || SqlError::internal(format!("{} makes nothing of a statement", extension.name));
+        let object = names.define(statement, id, &facts)?.made.ok_or_else(nothing)?;
+        made.push(ObjectDescriptor {
+            id,
+            kind: object.kind,
+            name: object.name,
+            version: 1,
+            statements: vec![statement.text().to_owned()],
+            path: facts.schemas.clone(),
+            objects: object.objects,
+            others: object.others,
+            extension: Some(extension.id),
+            ..extension.clone()
+        });
+    }
+    let views =
+        Vec::from_iter(made.iter().filter(|object| object.kind == ObjectKind::View).filter_map(Securable::object));
+    made.into_iter().for_each(|object| pending.put_object(Arc::new(object)));
+    for view in views {
+        let initial = view.initial_protection();
+        let granted = [(initial.owner, all_privileges(view.class)), (acl::PUBLIC, acl::SELECT)];
+        pending.protect(&view, Protection { acl: Some(acl::Acl::of(initial.owner, &granted)), ..initial });
+    }
+    Ok(())
+}

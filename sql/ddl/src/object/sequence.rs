@@ -1,0 +1,331 @@
+//! CREATE and ALTER SEQUENCE, and the sequences of serial and identity columns.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, Sequence, SequenceDescriptor,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::RelationName,
+    sequence::{Options, Owner},
+    store,
+    types::PgType,
+};
+use gateway::Gateway;
+use pg::ddl::{AlterSequence, CreateSequence, SequenceOptions};
+
+use crate::{PendingDdl, type_name};
+
+/// Runs CREATE SEQUENCE. Returns a notice if IF NOT EXISTS skips the statement.
+pub async fn create(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    statement: &CreateSequence,
+) -> SqlResult<Option<SqlError>> {
+    let name = &statement.name;
+    let schema = pending.catalog.creation_schema(name, statement.temporary)?;
+    if pending.catalog.has_relation(&schema, &name.name) {
+        let duplicate = store::duplicate_relation(&name.name);
+        if !statement.if_not_exists {
+            return Err(duplicate);
+        }
+        let message = format!("{}, skipping", duplicate.message);
+        return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
+    }
+    let mut sequence = described(&statement.options, PgType::Int8, &pending.catalog)?;
+    (sequence.schema, sequence.name) = (schema, name.name.clone());
+    if let Some(Some(column)) = &statement.options.owner {
+        sequence.owner = Some(owner(&pending.catalog, column, &sequence.schema)?);
+    }
+    sequence.id = gateway.new_ids(1).await?;
+    sequence.value_id = sequence.id;
+    pending.create_sequence(Arc::new(sequence));
+    Ok(None)
+}
+
+/// Builds a sequence's descriptor from its options, without ids and names. `pg_type` is its type if the options have no
+/// AS clause.
+pub fn described(
+    options: &SequenceOptions,
+    pg_type: PgType,
+    catalog: &CatalogSnapshot,
+) -> SqlResult<SequenceDescriptor> {
+    let unlogged = options.unlogged;
+    let (pg_type, restart) = (type_of(options, catalog)?.unwrap_or(pg_type), options.restart.flatten());
+    let increment = options.increment.unwrap_or(1);
+    let (low, high) = limits(pg_type);
+    let (min, max) = if increment < 0 { (low, -1) } else { (1, high) };
+    let min = options.min.flatten().unwrap_or(min);
+    let max = options.max.flatten().unwrap_or(max);
+    let options = Options {
+        start: options.start.unwrap_or(if increment < 0 { max } else { min }),
+        increment,
+        min,
+        max,
+        cache: options.cache.unwrap_or(1),
+        cycle: options.cycle.unwrap_or(false),
+    };
+    let first = restart.unwrap_or(options.start);
+    check(options, first, pg_type)?;
+    Ok(SequenceDescriptor {
+        id: 0,
+        value_id: 0,
+        schema: String::new(),
+        name: String::new(),
+        version: 1,
+        pg_type,
+        first,
+        options,
+        owner: None,
+        unlogged,
+        published: false,
+    })
+}
+
+fn invalid(message: String) -> SqlError {
+    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
+}
+
+fn type_of(options: &SequenceOptions, catalog: &CatalogSnapshot) -> SqlResult<Option<PgType>> {
+    match options.type_name.as_ref().map(|name| type_name::resolve(name, catalog)).transpose()? {
+        None => Ok(None),
+        Some(column_type) if column_type.pg_type.is_integer() => Ok(Some(column_type.pg_type)),
+        Some(_) => Err(invalid("sequence type must be smallint, integer, or bigint".into())),
+    }
+}
+
+fn limits(pg_type: PgType) -> (i64, i64) {
+    match pg_type {
+        PgType::Int2 => (i16::MIN.into(), i16::MAX.into()),
+        PgType::Int4 => (i32::MIN.into(), i32::MAX.into()),
+        _ => (i64::MIN, i64::MAX),
+    }
+}
+
+/// Fails with 22023 for inconsistent options. `last` is the sequence's current or restart value.
+fn check(options: Options, last: i64, pg_type: PgType) -> SqlResult<()> {
+    let Options { start, increment, min, max, cache, .. } = options;
+    if increment == 0 {
+        return Err(invalid("INCREMENT must not be zero".into()));
+    }
+    let (low, high) = limits(pg_type);
+    for (name, value) in [("MAXVALUE", max), ("MINVALUE", min)] {
+        if !(low..=high).contains(&value) {
+            let type_name = pg_type.sql_name();
+            return Err(invalid(format!("{name} ({value}) is out of range for sequence data type {type_name}")));
+        }
+    }
+    if min >= max {
+        return Err(invalid(format!("MINVALUE ({min}) must be less than MAXVALUE ({max})")));
+    }
+    for (name, value) in [("START", start), ("RESTART", last)] {
+        if value < min {
+            return Err(invalid(format!("{name} value ({value}) cannot be less than MINVALUE ({min})")));
+        }
+        if value > max {
+            return Err(invalid(format!("{name} value ({value}) cannot be greater than MAXVALUE ({max})")));
+        }
+    }
+    if cache < 1 {
+        return Err(invalid(format!("CACHE ({cache}) must be greater than zero")));
+    }
+    Ok(())
+}
+
+/// Resolves the column of an OWNED BY clause. Fails with 55000 unless its table is in the sequence's schema.
+fn owner(catalog: &CatalogSnapshot, (table, column): &(RelationName, String), schema: &str) -> SqlResult<Owner> {
+    let table = catalog.relation(table)?;
+    let at = table.position(column).filter(|at| !table.columns[*at].hidden);
+    let at = at.ok_or_else(|| {
+        let message = format!("column \"{column}\" of relation \"{}\" does not exist", table.name);
+        SqlError::new(SqlState::UNDEFINED_COLUMN, message)
+    })?;
+    if table.schema != schema {
+        let message = "sequence must be in same schema as table it is linked to";
+        return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+    }
+    Ok(Owner { table: table.id, column: table.columns[at].id })
+}
+
+/// Runs an ALTER SEQUENCE that changes options. Returns a notice if IF EXISTS skips the statement.
+pub async fn alter(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    statement: &AlterSequence,
+) -> SqlResult<Option<SqlError>> {
+    let name = &statement.name;
+    let old = match pending.catalog.resolve_sequence(name.schema.as_deref(), &name.name) {
+        Ok(sequence) => Arc::clone(sequence),
+        Err(_) if statement.if_exists => {
+            let message = format!("relation \"{}\" does not exist, skipping", name.name);
+            return Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)));
+        }
+        Err(error) => return Err(error),
+    };
+    set_options(gateway, pending, &old, &statement.options).await.map(|()| None)
+}
+
+/// Changes the options of a sequence. Fails with 22023 for inconsistent options.
+pub async fn set_options(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    old: &Sequence,
+    said: &SequenceOptions,
+) -> SqlResult<()> {
+    let mut new = altered(old, said, &pending.catalog)?;
+    if let Some(column) = &said.owner {
+        if let Some(table) = old.owner.and_then(|owner| pending.catalog.by_id(owner.table))
+            && is_of_identity(&pending.catalog, old)
+        {
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot change ownership of identity sequence")
+                .with_detail(format!("Sequence \"{}\" is linked to table \"{}\".", old.name, table.name)));
+        }
+        new.owner = column.as_ref().map(|column| owner(&pending.catalog, column, &old.schema)).transpose()?;
+    }
+    let value = store::withdraw_tickets(gateway.client(), old).await?;
+    match said.restart {
+        Some(to) => restart(gateway, &mut new, to).await?,
+        None => check(new.options, value.last, new.pg_type)?,
+    }
+    check(new.options, new.first, new.pg_type)?;
+    put(pending, old, new)
+}
+
+/// Runs ALTER SEQUENCE … RENAME TO. Fails with 42P07 if the new name is taken.
+pub fn rename(pending: &mut PendingDdl, old: &Sequence, name: &str) -> SqlResult<()> {
+    if pending.catalog.has_relation(&old.schema, name) {
+        return Err(store::duplicate_relation(name));
+    }
+    put(pending, old, SequenceDescriptor { name: name.to_owned(), version: old.version + 1, ..(**old).clone() })
+}
+
+/// Sets [`SequenceDescriptor::unlogged`].
+pub fn set_unlogged(pending: &mut PendingDdl, old: &Sequence, unlogged: Option<bool>) -> SqlResult<()> {
+    put(pending, old, SequenceDescriptor { unlogged, version: old.version + 1, ..(**old).clone() })
+}
+
+/// Makes the sequences that a table owns logged or unlogged as the table is.
+pub fn follow_persistence(pending: &mut PendingDdl, table: u32) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    let owned = catalog.sequences().filter(|sequence| sequence.owner.is_some_and(|owner| owner.table == table));
+    owned.filter(|sequence| sequence.unlogged.is_some()).try_for_each(|old| set_unlogged(pending, old, None))
+}
+
+/// Runs ALTER SEQUENCE … SET SCHEMA. Fails with 0A000 for a sequence that a column owns.
+pub fn move_to(pending: &mut PendingDdl, old: &Sequence, schema: &str) -> SqlResult<()> {
+    if let Some(table) = old.owner.and_then(|owner| pending.catalog.by_id(owner.table)) {
+        return Err(SqlError::new(
+            SqlState::FEATURE_NOT_SUPPORTED,
+            "cannot move an owned sequence into another schema",
+        )
+        .with_detail(format!("Sequence \"{}\" is linked to table \"{}\".", old.name, table.name)));
+    }
+    let schema = pending
+        .catalog
+        .creation_schema(&RelationName { schema: Some(schema.to_owned()), name: old.name.clone() }, false)?;
+    if schema != old.schema && pending.catalog.has_relation(&schema, &old.name) {
+        return Err(store::duplicate_relation(&old.name));
+    }
+    put(pending, old, SequenceDescriptor { schema, version: old.version + 1, ..(**old).clone() })
+}
+
+/// Sets a sequence's new descriptor. After a rename or move, rewrites the definitions that refer to it.
+pub(crate) fn put(pending: &mut PendingDdl, old: &Sequence, new: SequenceDescriptor) -> SqlResult<()> {
+    let (before, is_moved) = (Arc::clone(&pending.catalog), (&old.schema, &old.name) != (&new.schema, &new.name));
+    pending.put_sequence(old, Arc::new(new));
+    if is_moved { crate::expressions::follow_sequence(pending, &before, old) } else { Ok(()) }
+}
+
+/// Returns the sequence with the options of ALTER SEQUENCE applied. Omitted options keep their values.
+fn altered(
+    old: &SequenceDescriptor,
+    said: &SequenceOptions,
+    catalog: &CatalogSnapshot,
+) -> SqlResult<SequenceDescriptor> {
+    let mut new = old.clone();
+    new.version += 1;
+    new.pg_type = type_of(said, catalog)?.unwrap_or(old.pg_type);
+    let options = &mut new.options;
+    options.increment = said.increment.unwrap_or(options.increment);
+    let ((old_low, old_high), (low, high)) = (limits(old.pg_type), limits(new.pg_type));
+    // If the data type changes, a MINVALUE or MAXVALUE that was the old type's limit becomes the new type's limit.
+    let (min, max) = if options.increment < 0 { (low, -1) } else { (1, high) };
+    let follows = new.pg_type != old.pg_type;
+    options.min = match said.min {
+        Some(said) => said.unwrap_or(min),
+        None if follows && old.options.min == old_low => low,
+        None => options.min,
+    };
+    options.max = match said.max {
+        Some(said) => said.unwrap_or(max),
+        None if follows && old.options.max == old_high => high,
+        None => options.max,
+    };
+    options.start = said.start.unwrap_or(options.start);
+    options.cache = said.cache.unwrap_or(options.cache);
+    options.cycle = said.cycle.unwrap_or(options.cycle);
+    Ok(new)
+}
+
+/// Restarts a sequence at `to`, or else at its START value.
+async fn restart(gateway: &Gateway, sequence: &mut SequenceDescriptor, to: Option<i64>) -> SqlResult<()> {
+    sequence.first = to.unwrap_or(sequence.options.start);
+    sequence.value_id = gateway.new_ids(1).await?;
+    Ok(())
+}
+
+/// Restarts the sequences that the table's columns own, for TRUNCATE … RESTART IDENTITY.
+pub async fn restart_owned(gateway: &Gateway, pending: &mut PendingDdl, table: u32) -> SqlResult<()> {
+    for old in pending.owned_sequences(table) {
+        let mut new = (*old).clone();
+        new.version += 1;
+        restart(gateway, &mut new, None).await?;
+        pending.put_sequence(&old, Arc::new(new));
+    }
+    Ok(())
+}
+
+fn is_of_identity(catalog: &CatalogSnapshot, sequence: &SequenceDescriptor) -> bool {
+    let mut columns =
+        sequence.owner.and_then(|owner| catalog.by_id(owner.table)).into_iter().flat_map(|table| &table.columns);
+    columns.any(|column| column.identity.is_some() && column.sequence == Some(sequence.id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pg::ddl::{Ddl, Utility};
+
+    fn options(sql: &str) -> SequenceOptions {
+        let Ok(Some(Utility::Ddl(ddl))) = Utility::of(&pg::parse(sql).unwrap()[0], "postgres") else { panic!("{sql}") };
+        match *ddl {
+            Ddl::CreateSequence(create) => create.options,
+            Ddl::AlterSequence(alter) => alter.options,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn limits_are_postgresqls() {
+        let catalog = CatalogSnapshot::default();
+        let make = |sql: &str| described(&options(sql), PgType::Int8, &catalog);
+        let down = make("create sequence s as smallint increment -3").unwrap();
+        assert_eq!((down.options.min, down.options.max, down.first), (-32768, -1, -1));
+        for (sql, message) in [
+            ("create sequence s increment 0", "INCREMENT must not be zero"),
+            ("create sequence s minvalue 5 maxvalue 5", "MINVALUE (5) must be less than MAXVALUE (5)"),
+            ("create sequence s start 0", "START value (0) cannot be less than MINVALUE (1)"),
+            ("create sequence s cache 0", "CACHE (0) must be greater than zero"),
+            (
+                "create sequence s as int2 maxvalue 99999",
+                "MAXVALUE (99999) is out of range for sequence data type smallint",
+            ),
+            ("create sequence s as text", "sequence type must be smallint, integer, or bigint"),
+        ] {
+            let error = make(sql).expect_err(sql);
+            assert_eq!((error.sqlstate, &*error.message), (SqlState::INVALID_PARAMETER_VALUE, message));
+        }
+        let big = make("create sequence s").unwrap();
+        let small = altered(&big, &options("alter sequence s as integer"), &catalog).unwrap();
+        assert_eq!((small.options.min, small.options.max), (1, i32::MAX.into()));
+    }
+}

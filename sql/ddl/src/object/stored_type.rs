@@ -1,0 +1,259 @@
+//! The forms of ALTER TYPE that change stored values: RENAME VALUE, ADD ATTRIBUTE and DROP ATTRIBUTE. ADD
+//! COLUMN and DROP COLUMN change the values of a table's row type in the same way.
+//!
+//! Rows store values in PostgreSQL's binary form, which contains the enum label or every attribute of a composite. So
+//! the tables that have values of the altered type are rewritten.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::BufMut;
+use catalog::{
+    CatalogSnapshot, Object, Table,
+    access::Securable,
+    analyzer_catalog,
+    error::{SqlError, SqlResult},
+    table_locks::Mode,
+    types::Datum,
+};
+use pg::{ObjectKind, ddl::AlterAction, oids::definer_of_type};
+
+use super::domain;
+use crate::{
+    PendingDdl,
+    constraint::foreign_key,
+    partition::DdlScope,
+    table::rewrite::{Rewrite, Source, missing_value, rewrite},
+};
+
+/// An ALTER TYPE statement that changes the stored form of the type's values.
+#[derive(Clone, Debug)]
+pub struct AlterStoredType {
+    type_name: String,
+    /// The old and the new label of RENAME VALUE.
+    label: Option<[String; 2]>,
+    /// Whether each subcommand has CASCADE, which extends it to the typed tables.
+    cascade: bool,
+}
+
+/// The conversion to apply to each stored value of the type.
+#[derive(Clone)]
+enum Change {
+    Label([String; 2]),
+    /// For each attribute of the changed composite type: its type oid, and its old position if it had one.
+    Attributes(Vec<(u32, Option<usize>)>),
+}
+
+impl AlterStoredType {
+    /// Parses `sql`. Returns `None` unless it is an ALTER TYPE that changes attributes or renames a label.
+    pub fn of(sql: &str) -> Option<Self> {
+        let parsed = pg::parse(sql).ok()?.pop()?;
+        let (type_name, label) = parsed.altered_type()?;
+        Some(AlterStoredType { type_name, label, cascade: parsed.alters_typed_tables() })
+    }
+
+    /// Returns the types that the statement may refer to: those of that name, in any schema, that the user owns.
+    fn types<'a>(&'a self, catalog: &'a CatalogSnapshot) -> impl Iterator<Item = &'a Object> {
+        let is_own = |known: &&Object| Securable::object(known).is_some_and(|own| catalog.check_owner(&own).is_ok());
+        catalog.of_kind(ObjectKind::Type).filter(|known| known.name == self.type_name).filter(is_own)
+    }
+
+    /// Returns an ACCESS EXCLUSIVE lock for each table that the statement may rewrite.
+    pub fn locks(&self, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+        let columns = self.types(catalog).flat_map(|known| domain::columns(catalog, known.id));
+        let typed = self
+            .types(catalog)
+            .filter(|_| self.cascade)
+            .flat_map(|known| crate::table::typed_table::locks(catalog, known.id));
+        columns.map(|(table, _)| (table.id, Mode::AccessExclusive)).chain(typed).collect()
+    }
+
+    /// Returns true if the statement may change the columns of typed tables.
+    pub fn alters_typed_tables(&self, catalog: &CatalogSnapshot) -> bool {
+        self.cascade
+            && self.types(catalog).any(|known| !crate::table::typed_table::tables_of(catalog, known.id).is_empty())
+    }
+
+    /// Returns the typed tables that follow the statement, and the subcommands of ALTER TABLE by which they do.
+    /// `before` and `after` are the catalogs around the statement.
+    pub fn typed_table_changes(
+        &self,
+        [before, after]: [&CatalogSnapshot; 2],
+    ) -> SqlResult<(Vec<Table>, Vec<AlterAction>)> {
+        let Some(changed) = self.types(before).find(|old| after.object(old.id) != Some(old)) else {
+            return Ok((Vec::new(), Vec::new()));
+        };
+        let actions = crate::table::typed_table::changes([before, after], changed.id)?;
+        Ok((crate::table::typed_table::tables_of(before, changed.id), actions))
+    }
+
+    /// Rewrites the tables that store values of the altered type. Fails with 0A000 if such values are inside a range
+    /// type, or if the attributes of a type in a partition key change.
+    pub async fn follow(
+        &self,
+        place: DdlScope<'_>,
+        pending: &mut PendingDdl,
+        before: &CatalogSnapshot,
+    ) -> SqlResult<()> {
+        let Some(changed) = self.types(before).find(|old| pending.catalog.object(old.id) != Some(old)) else {
+            return Ok(());
+        };
+        if self.label.is_none() {
+            catalog::user_types::learn(&pending.catalog);
+            crate::table::typed_table::follow(place, pending, (before, changed), self.cascade).await?;
+        }
+        let change = match &self.label {
+            Some(label) => Change::Label(label.clone()),
+            None => {
+                let [old, new] = [before, &pending.catalog].map(|catalog| analyzer_catalog::about(changed.id, catalog));
+                let (old, new) = (old?.attributes(changed.id), new?.attributes(changed.id));
+                if old == new {
+                    return Ok(());
+                }
+                Change::Attributes(new.iter().map(|own| (own.1, old.iter().position(|known| known == own))).collect())
+            }
+        };
+        Values { type_id: changed.id, change, catalog: Arc::new(before.clone()) }.convert(place, pending).await
+    }
+}
+
+/// Rewrites the tables that store values of the row type of table `id`, which has gained or lost columns since
+/// `before`. Fails as [`AlterStoredType::follow`] does.
+pub(crate) async fn follow_table(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    before: &Arc<CatalogSnapshot>,
+    id: u32,
+) -> SqlResult<()> {
+    let (Some(old), Some(new)) = (before.by_id(id), pending.catalog.by_id(id)) else { return Ok(()) };
+    if domain::columns(&pending.catalog, id).next().is_none() {
+        return Ok(());
+    }
+    let attributes = new.visible().map(|(_, column)| {
+        (column.column_type.pg_type.oid(), old.visible().position(|(_, known)| known.id == column.id))
+    });
+    let values = Values { type_id: id, change: Change::Attributes(attributes.collect()), catalog: Arc::clone(before) };
+    catalog::user_types::learn(&pending.catalog);
+    values.convert(place, pending).await
+}
+
+/// Converts stored values of the altered type, also where they are nested in arrays or composites.
+#[derive(Clone)]
+struct Values {
+    type_id: u32,
+    change: Change,
+    catalog: Arc<CatalogSnapshot>,
+}
+
+impl Values {
+    /// Rewrites each table that has values of the altered type.
+    async fn convert(&self, place: DdlScope<'_>, pending: &mut PendingDdl) -> SqlResult<()> {
+        // Bind the tables' expressions again, because a constant of the type may have become invalid.
+        for table in catalog::dependency::tables_using(&pending.catalog, self.type_id) {
+            for (kind, text) in foreign_key::next(table).texts_mut() {
+                pending.catalog.bind(table, (kind, text), &pg::SessionSnapshot::without_path())?;
+            }
+        }
+        let mut tables: BTreeMap<u32, (&Table, Vec<usize>)> = BTreeMap::new();
+        let catalog = Arc::clone(&pending.catalog);
+        domain::columns(&catalog, self.type_id)
+            .for_each(|(table, at)| tables.entry(table.id).or_insert((table, Vec::new())).1.push(at));
+        let has_key = |table: &&Table| {
+            let mut keys = table.expression_indexes.iter().flat_map(|index| &index.keys);
+            keys.any(|key| catalog.parts_of_type(key.column_type.pg_type.oid()).contains(&self.type_id))
+        };
+        if matches!(self.change, Change::Attributes(_))
+            && let Some(table) = catalog.tables().filter(|table| !tables.contains_key(&table.id)).find(has_key)
+        {
+            let what = format!("a change of the attributes of a type that an index of \"{}\" stores", table.name);
+            return Err(SqlError::unsupported(what).with_hint("Drop the index, and create it again afterwards."));
+        }
+        for (table, columns) in tables.into_values() {
+            rewrite(place.gateway, pending, table, self.rewritten(table, &columns)?, place.transaction).await?;
+        }
+        Ok(())
+    }
+
+    fn rewritten(&self, table: &Table, columns: &[usize]) -> SqlResult<Rewrite> {
+        let (mut new, mut sources) =
+            (foreign_key::next(table), Vec::from_iter((0..table.columns.len()).map(Source::Column)));
+        let bound = table.family.partition.as_ref().map_or("", |partition| &partition.constraint);
+        for at in columns {
+            let column = &table.columns[*at];
+            let (this, oid) = (self.clone(), column.column_type.pg_type.oid());
+            if matches!(self.change, Change::Attributes(_)) && table.read_by(bound).contains(at) {
+                return Err(SqlError::unsupported(format!(
+                    "this change of the partition key \"{}.{}\"",
+                    table.name, column.name
+                )));
+            }
+            let mapped = move |value: &Datum| match value {
+                Datum::Other(bytes) => Ok(Datum::Other(this.value(oid, bytes)?.into())),
+                other => Ok(other.clone()),
+            };
+            sources[*at] = Source::Mapped(*at, Arc::new(mapped));
+            new.columns[*at].missing = missing_value(column, column, &sources[*at])?;
+        }
+        Ok(Rewrite { new, sources, checks: Vec::new() })
+    }
+
+    /// Returns the binary value `bytes` of type `oid`, with all values of the altered type in it converted.
+    fn value(&self, oid: u32, bytes: &[u8]) -> SqlResult<Vec<u8>> {
+        if !self.catalog.parts_of_type(oid).contains(&self.type_id) {
+            return Ok(bytes.to_vec());
+        }
+        let (oid, mut rest, mut out) = (pg::types::below_domains(oid, -1).0, bytes, Vec::new());
+        let is_changed = definer_of_type(oid) == Some(self.type_id);
+        match (pg::types::row(oid).map(|row| row.kind), &self.change) {
+            // An array: dimension count, flags, element type, two numbers per dimension, then the elements.
+            _ if pg::types::is_array(oid) => {
+                let (dimensions, _, element) = (number(&mut rest)?, number(&mut rest)?, number(&mut rest)?);
+                (0..2 * dimensions).try_for_each(|_| number(&mut rest).map(drop))?;
+                out.extend(&bytes[..bytes.len() - rest.len()]);
+                while !rest.is_empty() {
+                    out.extend(self.field(element, &mut rest)?);
+                }
+            }
+            // A composite: the field count, then each field preceded by its type oid.
+            (Some(b'c'), change) => {
+                let field = |rest: &mut &[u8]| number(rest).and_then(|oid| Ok((oid, self.field(oid, rest)?)));
+                let mut fields = (0..number(&mut rest)?).map(|_| field(&mut rest)).collect::<SqlResult<Vec<_>>>()?;
+                if let (Change::Attributes(attributes), true) = (change, is_changed) {
+                    let kept = |at: &Option<usize>| at.and_then(|at| fields.get(at)).cloned();
+                    fields = attributes
+                        .iter()
+                        .map(|(oid, at)| kept(at).unwrap_or((*oid, NULL.to_be_bytes().into())))
+                        .collect();
+                }
+                out.put_u32(fields.len() as u32);
+                fields.into_iter().for_each(|(oid, field)| out.extend([&oid.to_be_bytes()[..], &field].concat()));
+            }
+            (Some(b'e'), Change::Label([old, new])) => {
+                out.extend(if bytes == old.as_bytes() { new.as_bytes() } else { bytes })
+            }
+            _ => return Err(SqlError::unsupported("a change of the stored values of a type within a range")),
+        }
+        Ok(out)
+    }
+
+    /// Reads a length-prefixed value from `rest`, and returns the converted value with its length prefix.
+    fn field(&self, oid: u32, rest: &mut &[u8]) -> SqlResult<Vec<u8>> {
+        Ok(match number(rest)? {
+            NULL => NULL.to_be_bytes().into(),
+            length => {
+                let value = self.value(oid, rest.split_off(..length as usize).ok_or_else(cut_short)?)?;
+                [&(value.len() as u32).to_be_bytes()[..], &value].concat()
+            }
+        })
+    }
+}
+
+/// The length prefix that denotes NULL.
+const NULL: u32 = u32::MAX;
+
+fn number(rest: &mut &[u8]) -> SqlResult<u32> {
+    rest.split_off(..4).and_then(|bytes| bytes.try_into().ok()).map(u32::from_be_bytes).ok_or_else(cut_short)
+}
+
+fn cut_short() -> SqlError {
+    SqlError::internal("a stored value is cut short")
+}

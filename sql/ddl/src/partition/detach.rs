@@ -1,0 +1,160 @@
+//! ALTER TABLE … DETACH PARTITION (PostgreSQL manual, ALTER TABLE).
+//!
+//! ```text
+//!   CONCURRENTLY   1  mark the detach as pending and commit; later snapshots no longer see the partition
+//!                  2  wait for the transactions that use the parent, without holding a table lock
+//!                  3  detach under the partition's ACCESS EXCLUSIVE lock; after an interruption, FINALIZE does this
+//! ```
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, Table,
+    error::{SqlError, SqlResult, SqlState},
+};
+use pg::ddl::{AlterAction, CheckClause, DetachMode};
+
+use super::{DdlScope, inherited_constraints};
+use crate::{
+    PendingDdl,
+    constraint::{self, check, foreign_key, validate},
+    expressions::copied,
+    partition,
+};
+
+const FINALIZE_HINT: &str =
+    "Use ALTER TABLE ... DETACH PARTITION ... FINALIZE to complete the pending detach operation.";
+
+/// Returns error 55000 (`object_not_in_prerequisite_state`).
+fn wrong_state(message: String) -> SqlError {
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
+
+/// Runs DETACH PARTITION, adding its catalog changes to `pending`. With CONCURRENTLY, only marks the detach as pending.
+/// Fails with 55000 unless the mode (plain, CONCURRENTLY or FINALIZE) fits the partition's state.
+pub async fn run(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    (table, partition): (&Table, &Table),
+    mode: DetachMode,
+) -> SqlResult<()> {
+    check_state(&pending.catalog, table, partition, mode)?;
+    match mode {
+        DetachMode::Immediate => partition::leave(pending, partition.id, Some(table.id))?,
+        DetachMode::Concurrently => {
+            partition::change_family(pending, table.id, |family| family.detach_pending = Some(partition.id))
+        }
+        DetachMode::Finalize => {
+            keep_bound(place, pending, partition).await?;
+            return partition::leave(pending, partition.id, Some(table.id));
+        }
+    }
+    check_unreferenced(place, pending, table, partition).await
+}
+
+fn check_state(catalog: &CatalogSnapshot, table: &Table, partition: &Table, mode: DetachMode) -> SqlResult<()> {
+    let (name, is_pending) = (&partition.name, catalog.is_detach_pending(partition.id));
+    let has_default =
+        table.family.children.iter().filter_map(|id| catalog.by_id(*id)).any(|child| partition::is_default(child));
+    Err(match (mode, table.family.detach_pending.and_then(|id| catalog.by_id(id))) {
+        (DetachMode::Concurrently, _) if has_default => {
+            wrong_state("cannot detach partitions concurrently when a default partition exists".to_owned())
+        }
+        (DetachMode::Concurrently, Some(other)) => {
+            let (other, schema, table) = (&other.name, &table.schema, &table.name);
+            wrong_state(format!(
+                "partition \"{other}\" already pending detach in partitioned table \"{schema}.{table}\""
+            ))
+            .with_hint(FINALIZE_HINT)
+        }
+        _ if !table.family.children.contains(&partition.id) => {
+            let message = format!("relation \"{name}\" is not a partition of relation \"{}\"", table.name);
+            SqlError::new(SqlState::UNDEFINED_TABLE, message)
+        }
+        (DetachMode::Immediate, _) if is_pending => wrong_state(format!("cannot detach partition \"{name}\""))
+            .with_detail("The partition is being detached concurrently or has an unfinished detach.")
+            .with_hint(FINALIZE_HINT),
+        (DetachMode::Finalize, _) if !is_pending => {
+            wrong_state(format!("cannot complete detaching partition \"{name}\""))
+                .with_detail("There's no pending concurrent detach.")
+        }
+        _ => return Ok(()),
+    })
+}
+
+/// Fails with 55000 for ALTER TABLE on a partition whose DETACH CONCURRENTLY is unfinished. Only renames, SET SCHEMA
+/// and FINALIZE are allowed then.
+pub fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) -> SqlResult<()> {
+    use pg::ddl::AlterAction::{Detach, Rename, RenameColumn, RenameConstraint, SetSchema};
+    match action {
+        Rename(_)
+        | RenameColumn { .. }
+        | RenameConstraint { .. }
+        | SetSchema(_)
+        | Detach { mode: DetachMode::Finalize, .. } => Ok(()),
+        _ if catalog.is_detach_pending(table.id) => {
+            let message = format!("cannot alter partition \"{}\" with an incomplete detach", table.name);
+            Err(wrong_state(message).with_hint(FINALIZE_HINT))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Adds a detached partition's former bound as a CHECK constraint to it and its subpartitions. Does nothing if an equal
+/// CHECK exists, or for a hash bound, whose expression refers to the parent.
+async fn keep_bound(place: DdlScope<'_>, pending: &mut PendingDdl, partition: &Table) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    let Some(bound) = &partition.family.partition else { return Ok(()) };
+    let names = catalog::analyzer_catalog::of_table(partition, &catalog)?;
+    if catalog
+        .upwards(partition.id)
+        .skip(1)
+        .any(|above| names.partition_key(above.id).is_some_and(|key| key.strategy == 'h'))
+    {
+        return Ok(());
+    }
+    let members = catalog.descendants(partition.id);
+    let taken = Vec::from_iter(members.iter().flat_map(|member| constraint::names_of(member)));
+    let first_id = place.gateway.new_ids(members.len() as u32).await?;
+    let mut name = None;
+    for (id, member) in (first_id..).zip(members) {
+        let clause = CheckClause { name, expr: copied(&bound.constraint), no_inherit: false };
+        let added = check::described(pending, member, clause, id, &taken)?;
+        for own in member.checks.iter().filter(|own| member.id == partition.id && !own.not_valid) {
+            if !inherited_constraints::differ(&catalog, (member, &own.expr), (member, &added.expr))? {
+                return Ok(());
+            }
+        }
+        name = Some(added.name.clone());
+        let mut new = foreign_key::next(member);
+        new.checks.push(added);
+        new.checks.sort_by(|a, b| a.name.cmp(&b.name));
+        pending.put(Arc::new(new));
+    }
+    Ok(())
+}
+
+/// Fails with 23503 if a foreign key to `table` still references a row in `partition`. The detach must already be
+/// applied in `pending`.
+async fn check_unreferenced(
+    place: DdlScope<'_>,
+    pending: &PendingDdl,
+    table: &Table,
+    partition: &Table,
+) -> SqlResult<()> {
+    let catalog = &pending.catalog;
+    for (child, key) in catalog.keys_on(table) {
+        let Some(parent) = catalog.by_id(key.parent) else { continue };
+        if let Some(values) =
+            validate::first_orphan((place.gateway, place.transaction), catalog, (child, parent), key).await?
+        {
+            let (child, key) = catalog.declared_key(child, key);
+            let key =
+                &catalog::ForeignKeyDescriptor { name: catalog.constraint_within(key, partition)?.name, ..key.clone() };
+            let message =
+                format!("removing partition \"{}\" violates foreign key constraint \"{}\"", partition.name, key.name);
+            return Err(table::constraint::foreign::referenced(child, parent, key, &values).with_message(message));
+        }
+    }
+    Ok(())
+}

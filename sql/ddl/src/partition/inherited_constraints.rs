@@ -1,0 +1,179 @@
+//! Checks that a table has its parent's constraints before it becomes a partition or an inheritance child, like
+//! PostgreSQL's `MergeConstraintsIntoExisting`.
+//!
+//! A write checks only the constraints of the table that stores the row, so those must imply the parent's constraints.
+
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor, analyzer_catalog,
+    descriptor::CheckDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+    name::quoted,
+};
+use pg::{
+    binding::TextKind,
+    ddl::{CheckClause, ColumnDefinition, Constraint},
+};
+
+use crate::PendingDdl;
+
+/// Checks that `child` has the CHECK constraints and generation expressions of `parent`. Fails with 42804 if one is
+/// missing or differs. Fails with 42P17 if the child's constraint is NO INHERIT, or is NOT VALID unlike the parent's.
+pub fn check(catalog: &CatalogSnapshot, child: &TableDescriptor, parent: &TableDescriptor) -> SqlResult<()> {
+    let mismatch = |message: String| Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
+    let differs = |own: &str, inherited: &str| differ(catalog, (child, own), (parent, inherited));
+    for column in &parent.columns {
+        let own = child.position(&column.name).and_then(|at| child.columns[at].generated.as_ref());
+        if let Some((own, inherited)) = own.zip(column.generated.as_ref())
+            && differs(own, inherited)?
+        {
+            return mismatch(format!(
+                "column \"{}\" in child table has a conflicting generation expression",
+                column.name
+            ));
+        }
+    }
+    for inherited in parent.checks.iter().filter(|check| !check.no_inherit) {
+        let (name, table) = (&inherited.name, &child.name);
+        let Some(own) = child.checks.iter().find(|own| own.name == *name) else {
+            return mismatch(format!("child table is missing constraint \"{name}\""));
+        };
+        if differs(&own.expr, &inherited.expr)? {
+            return mismatch(format!(
+                "child table \"{table}\" has different definition for check constraint \"{name}\""
+            ));
+        }
+        check_attributes(own, inherited, &format!("child table \"{table}\""))?;
+    }
+    Ok(())
+}
+
+/// Checks that a new CHECK constraint of `parent` can be merged with the constraint of the same name in `child`. Fails
+/// with 42710 or 42P17 if it cannot.
+pub fn check_added(
+    catalog: &CatalogSnapshot,
+    child: &TableDescriptor,
+    (before, parent): (&TableDescriptor, &TableDescriptor),
+) -> SqlResult<()> {
+    let is_new = |check: &&CheckDescriptor| !check.no_inherit && before.checks.iter().all(|old| old.id != check.id);
+    for inherited in parent.checks.iter().filter(is_new) {
+        let Some(own) = child.checks.iter().find(|own| own.name == inherited.name) else { continue };
+        if differ(catalog, (child, &own.expr), (parent, &inherited.expr))? {
+            return Err(duplicate(child, &own.name));
+        }
+        check_attributes(own, inherited, &format!("relation \"{}\"", child.name))?;
+    }
+    Ok(())
+}
+
+/// Checks the CHECK clauses of the new `table` against its `parents`. Fails with 42710 if a clause has the same name as
+/// an inherited constraint but a different expression.
+pub fn check_declared(
+    pending: &PendingDdl,
+    table: &TableDescriptor,
+    parents: &[Table],
+    clauses: &[Constraint],
+) -> SqlResult<()> {
+    for clause in clauses {
+        let Constraint::Check(CheckClause { name: Some(name), expr, no_inherit }) = clause else { continue };
+        for parent in parents {
+            let Some(inherited) = parent.checks.iter().find(|check| check.name == *name && !check.no_inherit) else {
+                continue;
+            };
+            let own = pending.bind(table, TextKind::Expression, expr)?;
+            if differ(&pending.catalog, (table, &own), (parent, &inherited.expr))? {
+                return Err(duplicate(table, name));
+            }
+            if *no_inherit {
+                let message =
+                    format!("constraint \"{name}\" conflicts with inherited constraint on relation \"{}\"", table.name);
+                return Err(SqlError::new(SqlState("42P17"), message));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the parents of a new table do not conflict. Fails with 42710 if two have different CHECK constraints of
+/// the same name. Fails with 42611 if two give a column different defaults or generation expressions, unless the
+/// table's `own` definition of that column overrides them.
+pub fn check_between_parents(catalog: &CatalogSnapshot, parents: &[Table], own: &[ColumnDefinition]) -> SqlResult<()> {
+    let pairs =
+        || parents.iter().enumerate().flat_map(|(at, later)| parents[..at].iter().map(move |earlier| (earlier, later)));
+    for (earlier, later) in pairs() {
+        for check in later.checks.iter().filter(|check| !check.no_inherit) {
+            let name = &check.name;
+            if let Some(known) = earlier.checks.iter().find(|known| known.name == *name && !known.no_inherit)
+                && differ(catalog, (earlier, &known.expr), (later, &check.expr))?
+            {
+                let message =
+                    format!("check constraint name \"{name}\" appears multiple times but with different expressions");
+                return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
+            }
+        }
+    }
+    for (earlier, later) in pairs() {
+        for (_, column) in later.visible() {
+            let name = &column.name;
+            let Some(known) = earlier.position(name).map(|at| &earlier.columns[at]) else { continue };
+            let is_overridden = own.iter().any(|own| own.name == *name && own.value.is_some());
+            if !is_overridden && values_conflict(catalog, (earlier, known), (later, column))? {
+                let conflict = |what: &str| {
+                    SqlError::new(SqlState("42611"), format!("column \"{name}\" inherits conflicting {what}"))
+                };
+                return Err(match column.generated {
+                    Some(_) => conflict("generation expressions"),
+                    None => {
+                        conflict("default values").with_hint("To resolve the conflict, specify a default explicitly.")
+                    }
+                });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether both columns have a default or a generation expression, and these differ.
+fn values_conflict(
+    catalog: &CatalogSnapshot,
+    (table, column): (&TableDescriptor, &ColumnDescriptor),
+    (other_table, other): (&TableDescriptor, &ColumnDescriptor),
+) -> SqlResult<bool> {
+    match [column, other].map(|column| column.generated.as_deref().or(column.default.as_deref())) {
+        [Some(_), Some(_)] if column.sequence.or(other.sequence).is_some() => Ok(column.sequence != other.sequence),
+        [Some(text), Some(other_text)] => {
+            // Also compare the defaults as `COALESCE(default, column)`, which gives an untyped literal the column's
+            // type. If that is a type error, the defaults count as different.
+            let [typed, other_typed] =
+                [text, other_text].map(|text| format!("COALESCE({text}, {})", quoted(&column.name)));
+            Ok(differ(catalog, (table, text), (other_table, other_text))?
+                && differ(catalog, (table, &typed), (other_table, &other_typed)).unwrap_or(true))
+        }
+        _ => Ok(false),
+    }
+}
+
+/// Whether two expressions, each over its own table, differ by more than their spelling.
+pub fn differ(
+    catalog: &CatalogSnapshot,
+    one: (&TableDescriptor, &str),
+    other: (&TableDescriptor, &str),
+) -> SqlResult<bool> {
+    let deparse = |(table, text): (&TableDescriptor, &str)| -> SqlResult<String> {
+        Ok(analyzer_catalog::of_table(table, catalog)?.shown_value(table.id, text, &[])?.plain)
+    };
+    Ok(one.1 != other.1 && deparse(one)? != deparse(other)?)
+}
+
+fn duplicate(table: &TableDescriptor, name: &str) -> SqlError {
+    let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
+    SqlError::new(SqlState::DUPLICATE_OBJECT, message)
+}
+
+fn check_attributes(own: &CheckDescriptor, inherited: &CheckDescriptor, child: &str) -> SqlResult<()> {
+    if own.no_inherit || (own.not_valid && !inherited.not_valid) {
+        let kind = if own.no_inherit { "non-inherited" } else { "NOT VALID" };
+        let message = format!("constraint \"{}\" conflicts with {kind} constraint on {child}", own.name);
+        return Err(SqlError::new(SqlState("42P17"), message));
+    }
+    Ok(())
+}

@@ -1,0 +1,643 @@
+//! Partitions and INHERITS: CREATE TABLE … PARTITION BY, PARTITION OF, INHERITS; ALTER TABLE … ATTACH PARTITION, INHERIT, NO INHERIT.
+//!
+//! A new partition or child is created as a full table with everything that it inherits, and is then linked to its
+//! parents in both directions. The SQL analyser (crate `pg`) checks for overlapping bounds and derives the constraints.
+
+pub(crate) mod detach;
+pub(crate) mod inheritance;
+pub(crate) mod inherited_constraints;
+pub mod partition_constraint;
+pub mod partition_index;
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, Table, TableDescriptor, analyzer_catalog,
+    annotation::{AnnotationKind, WHOLE},
+    dependency::index_links,
+    descriptor::CheckDescriptor,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::RelationName,
+    oids,
+    relationships::{Partition, TableRelationships},
+};
+use gateway::Gateway;
+use pg::{
+    DefinitionFunction,
+    ddl::{ColumnDefinition, ColumnValue, Constraint, CreateIndex, CreateTable},
+};
+use table::expression::Check;
+
+use super::{PendingDdl, constraint::DdlTransaction, index, type_name};
+use crate::{
+    constraint::{foreign_key, validate},
+    table::{create_table, definition},
+};
+
+/// The context in which a DDL statement runs.
+#[derive(Clone, Copy)]
+pub struct DdlScope<'a> {
+    /// The gateway (the SQL layer of this node) that runs the statement.
+    pub gateway: &'a Arc<Gateway>,
+    /// The statement's transaction.
+    pub transaction: &'a DdlTransaction<'a>,
+    /// The session settings used to parse the constants of partition bounds.
+    pub facts: &'a pg::SessionSnapshot,
+}
+
+fn notice(message: String) -> SqlError {
+    SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)
+}
+
+/// Returns error 42P17: `what` is not partitioned.
+fn not_partitioned(what: String) -> SqlError {
+    SqlError::new(SqlState("42P17"), format!("{what} is not partitioned"))
+}
+
+/// Runs a CREATE TABLE without LIKE. Adds the notices about merged definitions to `merges`, and returns the others.
+pub async fn create(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    create: &CreateTable,
+    merges: &mut Vec<SqlError>,
+) -> SqlResult<Vec<SqlError>> {
+    if create.partition_key.is_some() && create.bound.is_none() && !create.parents.is_empty() {
+        return Err(SqlError::new(SqlState("42P17"), "cannot create partitioned table as inheritance child"));
+    }
+    let create = &*crate::table::typed_table::with_columns(create, &pending.catalog)?;
+    let schema = pending.catalog.creation_schema(&create.name, create.temporary)?;
+    let name = RelationName::qualified(&schema, &create.name.name);
+    let parents =
+        create.parents.iter().map(|name| pending.catalog.relation(name).cloned()).collect::<SqlResult<Vec<Table>>>()?;
+    check_parents(create, &parents)?;
+    create_table::check_width(create)?;
+    let (all, of_checks) = with_inherited(&pending.catalog, create, &name, &parents, merges)?;
+    let whole = CreateTable { columns: all.columns, constraints: all.constraints, ..create.clone() };
+    if let Some(exists) = create_table::create(place.gateway, pending, &whole).await? {
+        merges.clear();
+        return Ok(vec![exists]);
+    }
+    inherited_constraints::check_between_parents(&pending.catalog, &parents, &create.columns)?;
+    let unknown = || SqlError::internal(format!("table {name} was not made"));
+    let mut table = pending.catalog.table(&schema, &name.name).cloned().ok_or_else(unknown)?;
+    if let Some(by) = &create.partition_key {
+        table = partitioned(pending, &table, by)?;
+    }
+    if !parents.is_empty() {
+        inherited_constraints::check_declared(pending, &table, &parents, &create.constraints)?;
+        merges.extend(of_checks);
+        if create.bound.is_none() {
+            let columns = Vec::from_iter(create.columns.iter().map(|column| column.name.clone()));
+            let checks = Vec::from_iter(create.constraints.iter().filter_map(check_name).cloned());
+            table = inheritance::keep_local(pending, &table, &columns, &checks);
+        }
+        Box::pin(enter(place, pending, (&table, true), &parents, create.bound.as_deref())).await?;
+    }
+    let declared = (table.id, &whole.constraints[..]);
+    Box::pin(crate::constraint::exclusion::add_declared(place.gateway, pending, declared, place.transaction)).await?;
+    let notices = Box::pin(create_indexes(place, pending, &all.indexes)).await?;
+    if let (Some(parent), Some(_)) = (parents.first(), &create.bound) {
+        let occasion = partition_index::IndexCloneReason::NewPartition;
+        Box::pin(partition_index::inherit(place, pending, (table.id, parent.id), occasion)).await?;
+    }
+    Ok(notices)
+}
+
+async fn create_indexes(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    statements: &[CreateIndex],
+) -> SqlResult<Vec<SqlError>> {
+    let mut notices = Vec::new();
+    for create in statements {
+        notices.extend(index::create(place.gateway, pending, create, place.transaction).await?);
+    }
+    Ok(notices)
+}
+
+fn check_parents(create: &CreateTable, parents: &[Table]) -> SqlResult<()> {
+    for (at, parent) in parents.iter().enumerate() {
+        let (name, is_partitioned) = (&parent.name, parent.family.partitioned_by.is_some());
+        if parents[..at].iter().any(|earlier| earlier.id == parent.id) {
+            let message = format!("relation \"{name}\" would be inherited from more than once");
+            return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
+        }
+        match create.bound.is_some() {
+            true if !is_partitioned => return Err(not_partitioned(format!("\"{name}\""))),
+            false if is_partitioned => return wrong_kind(format!("cannot inherit from partitioned table \"{name}\"")),
+            false if parent.family.partition.is_some() => {
+                return wrong_kind(format!("cannot inherit from partition \"{name}\""));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Returns the columns, constraints and indexes of a new table, merged with those that it inherits from its parents.
+/// Adds a notice for each merged column to `notices`, and also returns those for the merged checks.
+fn with_inherited(
+    catalog: &Arc<CatalogSnapshot>,
+    create: &CreateTable,
+    new: &RelationName,
+    parents: &[Table],
+    notices: &mut Vec<SqlError>,
+) -> SqlResult<(definition::Definitions, Vec<SqlError>)> {
+    let (mut all, is_partition) = (definition::Definitions::default(), create.bound.is_some());
+    for parent in parents {
+        let mut inherited = definition::of_table(catalog, parent, &definition::inheritance(is_partition), new)?;
+        for column in &inherited.columns {
+            if all.columns.iter().any(|known| known.name == column.name) {
+                notices.push(notice(format!("merging multiple inherited definitions of column \"{}\"", column.name)));
+            }
+            merge_column(catalog, &mut all.columns, column, "inherited column")?;
+        }
+        let stays = |constraint: &Constraint| matches!(constraint, Constraint::Check(check) if check.no_inherit);
+        inherited
+            .constraints
+            .retain(|new| !all.constraints.iter().any(|known| same_constraint(known, new)) && !stays(new));
+        all.constraints.extend(inherited.constraints);
+        all.indexes.extend(inherited.indexes);
+        if is_partition {
+            all.constraints.extend(definition::foreign_keys(catalog, parent));
+        }
+    }
+    for (said, column) in create.columns.iter().enumerate() {
+        let name = &column.name;
+        if create.columns[..said].iter().any(|known| known.name == *name) {
+            return Err(SqlError::new(
+                SqlState::DUPLICATE_COLUMN,
+                format!("column \"{name}\" specified more than once"),
+            ));
+        }
+        let inherited_at = all.columns.iter().position(|known| known.name == *name).filter(|_| !is_partition);
+        notices.extend(inherited_at.map(|at| {
+            match at == said {
+                true => notice(format!("merging column \"{name}\" with inherited definition")),
+                false => notice(format!("moving and merging column \"{name}\" with inherited definition"))
+                    .with_detail("User-specified column moved to the position of the inherited column."),
+            }
+        }));
+        merge_column(catalog, &mut all.columns, column, "column")?;
+    }
+    let inherited = Vec::from_iter(all.constraints.iter().filter_map(check_name).cloned());
+    let mut of_checks = Vec::new();
+    for own in &create.constraints {
+        match check_name(own).filter(|name| inherited.contains(name)) {
+            Some(name) => of_checks.push(notice(format!("merging constraint \"{name}\" with inherited definition"))),
+            None => all.constraints.push(own.clone()),
+        }
+    }
+    Ok((all, of_checks))
+}
+
+fn same_constraint(one: &Constraint, other: &Constraint) -> bool {
+    match (one, other) {
+        (Constraint::Check(a), Constraint::Check(b)) => a.name == b.name,
+        _ => one == other,
+    }
+}
+
+fn check_name(constraint: &Constraint) -> Option<&String> {
+    if let Constraint::Check(check) = constraint { check.name.as_ref() } else { None }
+}
+
+/// Adds a column, or merges it into the existing column of the same name. Fails with 42804 for a different type.
+/// `what` names the kind of column in errors.
+fn merge_column(
+    catalog: &CatalogSnapshot,
+    columns: &mut Vec<ColumnDefinition>,
+    column: &ColumnDefinition,
+    what: &str,
+) -> SqlResult<()> {
+    let name = &column.name;
+    let Some(at) = columns.iter().position(|known| known.name == *name) else {
+        columns.push(column.clone());
+        return Ok(());
+    };
+    let known = &mut columns[at];
+    // A partition's column definitions have no type, so compare types only if both have one.
+    if let (Some(known_type), Some(new_type)) = (&known.type_name, &column.type_name) {
+        let (known_type, new_type) = (type_name::resolve(known_type, catalog)?, type_name::resolve(new_type, catalog)?);
+        if known_type != new_type {
+            let detail = format!("{} versus {}", known_type.sql_name(), new_type.sql_name());
+            return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, format!("{what} \"{name}\" has a type conflict"))
+                .with_detail(detail));
+        }
+        let clauses = [known.collation.as_ref(), column.collation.as_ref()];
+        crate::table::collation::check_same(catalog, new_type, clauses, &format!("{what} \"{name}\""))?;
+        check_storage(known, column, what)?;
+    }
+    check_generation(known, column, what == "column")?;
+    known.compression = known.compression.take().or_else(|| column.compression.clone());
+    known.value = column.value.clone().or(known.value.take());
+    known.not_null |= column.not_null;
+    Ok(())
+}
+
+/// Fails with 42804 for two definitions of a column with different storage modes or compression methods.
+fn check_storage(known: &ColumnDefinition, new: &ColumnDefinition, what: &str) -> SqlResult<()> {
+    let name = &new.name;
+    if new.compression.is_some() && known.compression.is_some() && known.compression != new.compression {
+        let message = format!("column \"{name}\" has a compression method conflict");
+        return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
+    }
+    if let Some(modes) = known.storage.as_deref().zip(new.storage.as_deref()).filter(|(known, new)| known != new) {
+        let [known, new] = [modes.0, modes.1].map(|mode| match mode {
+            "p" => "PLAIN",
+            "m" => "MAIN",
+            "e" => "EXTERNAL",
+            _ => "EXTENDED",
+        });
+        let message = format!("{what} \"{name}\" has a storage parameter conflict");
+        return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message).with_detail(format!("{known} versus {new}")));
+    }
+    Ok(())
+}
+
+/// Checks that two definitions of a column agree on whether it is generated. `known` is the inherited definition. `new`
+/// comes from the table itself if `is_own`, and otherwise from another parent.
+fn check_generation(known: &ColumnDefinition, new: &ColumnDefinition, is_own: bool) -> SqlResult<()> {
+    let value = |column: &ColumnDefinition| {
+        column.value.as_ref().map(|value| match value {
+            ColumnValue::Generated(_) => Ok(()),
+            ColumnValue::Identity(_) => Err("identity"),
+            ColumnValue::Default(_) | ColumnValue::Serial => Err("default"),
+        })
+    };
+    let (name, invalid) = (&new.name, |message| SqlError::new(SqlState("42611"), message));
+    Err(match (value(known), value(new), is_own) {
+        (Some(Ok(_)), Some(Ok(_)), true) => invalid(format!("child column \"{name}\" specifies generation expression"))
+            .with_hint(
+                "Omit the generation expression in the definition of the child table column to inherit the generation \
+             expression from the parent table.",
+            ),
+        (Some(Ok(_)), Some(Err(what)), true) => {
+            invalid(format!("column \"{name}\" inherits from generated column but specifies {what}"))
+        }
+        (Some(Ok(_)), Some(Ok(_)), false) => return Ok(()),
+        (Some(Ok(_)), _, false) | (_, Some(Ok(_)), false) => {
+            SqlError::new(SqlState::DATATYPE_MISMATCH, format!("inherited column \"{name}\" has a generation conflict"))
+        }
+        _ => return Ok(()),
+    })
+}
+
+/// Makes a new table partitioned by the key `by`. Fails with 42P16 or similar for an invalid key.
+fn partitioned(pending: &mut PendingDdl, table: &Table, by: &str) -> SqlResult<Table> {
+    inheritance::check_all_inherited(table)?;
+    let mut new = foreign_key::next(table);
+    let key = pending.bind(table, pg::binding::TextKind::PartitionKey, by)?;
+    new.family.partitioned_by = Some(key.clone());
+    new.family.partitioned_by = Some(checked_key(pending, &new).map_err(|error| {
+        match error.sqlstate == SqlState::UNDEFINED_OBJECT && has_own_row(&pending.catalog, table, &key) {
+            true => SqlError::unsupported("a partition key with the row type of its own table"),
+            false => error,
+        }
+    })?);
+    let new = Arc::new(new);
+    pending.put(Arc::clone(&new));
+    Ok(new)
+}
+
+/// Returns whether a partition key reads the whole row of its table, or names that table's row type.
+fn has_own_row(catalog: &CatalogSnapshot, table: &TableDescriptor, key: &str) -> bool {
+    let kind = pg::binding::TextKind::PartitionKey;
+    let names = analyzer_catalog::for_expression(key, table.id, catalog).ok();
+    let named = names.and_then(|names| names.references(table.id, (kind, key)).ok()).unwrap_or_default();
+    named.iter().any(|address| address.oid == pg::oids::row_type(oids::of(table.id)))
+        || (table.position(&table.name).is_none() && kind.columns(key).contains(&table.name))
+}
+
+/// Returns a table's deparsed partition key. Fails with 0A000 for a unique constraint that does not contain the key.
+fn checked_key(pending: &PendingDdl, table: &TableDescriptor) -> SqlResult<String> {
+    let mut catalog = (*pending.catalog).clone();
+    catalog.put(Arc::new(table.clone()));
+    let names = analyzer_catalog::of_table(table, &catalog)?;
+    let keys = pg::partition_bounds::PartitionBounds::of(&names, oids::of(table.id))?.map(|bounds| bounds.keys);
+    if let Some(at) = keys.iter().flatten().position(|key| key.ty == pg::oid::RECORD) {
+        let message = format!("partition key column {} has pseudo-type record", at + 1);
+        return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
+    }
+    let key = names.partition_key(table.id).filter(|key| key.strategy == 'h');
+    for (expr, class) in keys.iter().flatten().zip(key.iter().flat_map(|key| &key.classes)) {
+        if pg::oids::object_of(*class).is_none() {
+            catalog.check_no_user_default("hash", expr.ty)?;
+        }
+    }
+    let key =
+        names.deparsing_aliases(None)?.shown(DefinitionFunction::PartitionKey, oids::of(table.id), (&[], false))?;
+    key.ok_or_else(|| SqlError::internal("a partitioned table has no partition key"))
+}
+
+/// Fails with 0A000 for unique constraints of a partitioned table that do not contain its partition key.
+pub fn check_keys(pending: &PendingDdl, table: u32) -> SqlResult<()> {
+    match pending.catalog.by_id(table).filter(|table| table.family.partitioned_by.is_some()) {
+        Some(table) => inheritance::check_all_inherited(table).and_then(|()| checked_key(pending, table)).map(drop),
+        None => Ok(()),
+    }
+}
+
+/// Links a table to its parents: as a partition if there is a `bound`, otherwise as a child. `is_new` means that it has
+/// no rows yet.
+async fn enter(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    (table, is_new): (&Table, bool),
+    parents: &[Table],
+    bound: Option<&str>,
+) -> SqlResult<()> {
+    for parent in parents {
+        let (name, verb) = (&parent.name, if is_new { "create" } else { "attach" });
+        match (table.is_temporary(), parent.is_temporary(), bound) {
+            (true, false, Some(_)) => {
+                return wrong_kind(format!(
+                    "cannot {verb} a temporary relation as partition of permanent relation \"{name}\""
+                ));
+            }
+            (false, true, Some(_)) => {
+                return wrong_kind(format!(
+                    "cannot {verb} a permanent relation as partition of temporary relation \"{name}\""
+                ));
+            }
+            (false, true, None) => return wrong_kind(format!("cannot inherit from temporary relation \"{name}\"")),
+            _ if table.family.materialized.or(parent.family.materialized).is_some() => {
+                return wrong_kind("a materialized view takes no part in inheritance");
+            }
+            _ => {}
+        }
+    }
+    let mut new = foreign_key::next(table);
+    new.family.parents.extend(parents.iter().map(|parent| parent.id));
+    if bound.is_some() {
+        new.family.partition = Some(Partition { bound: String::new(), constraint: String::new() });
+    }
+    pending.put(Arc::new(new));
+    for parent in parents {
+        let Some(parent) = pending.catalog.by_id(parent.id) else { continue };
+        let mut parent = foreign_key::next(parent);
+        parent.family.children.push(table.id);
+        parent.family.children.sort_unstable();
+        pending.put(Arc::new(parent));
+    }
+    let (Some(bound), [parent, ..]) = (bound, parents) else { return Ok(()) };
+    let mut names = analyzer_catalog::tree(&pending.catalog, parent.id, Some(table.id))?;
+    let bound = names.become_partition(table.id, parent.id, bound, place.facts)?;
+    change_family(pending, table.id, |family| {
+        family.partition = Some(Partition { bound, constraint: String::new() });
+    });
+    for id in constrain(pending, &names, table.id)? {
+        let is_it = id == table.id || pending.catalog.descendants(table.id).iter().any(|member| member.id == id);
+        if !(is_it && is_new) {
+            check_rows(place, pending, id, is_it).await?;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn change_family(pending: &mut PendingDdl, table: u32, change: impl FnOnce(&mut TableRelationships)) {
+    let Some(table) = pending.catalog.by_id(table) else { return };
+    let mut new = foreign_key::next(table);
+    change(&mut new.family);
+    pending.put(Arc::new(new));
+}
+
+/// Returns whether the table is a default partition.
+pub fn is_default(table: &TableDescriptor) -> bool {
+    table.family.partition.as_ref().is_some_and(|partition| partition.bound.eq_ignore_ascii_case("default"))
+}
+
+/// Recomputes the partition constraints after the table `moved` was attached or detached. Returns the ids of the
+/// partitions whose constraint changed.
+fn constrain(pending: &mut PendingDdl, names: &pg::AnalyzerCatalog, moved: u32) -> SqlResult<Vec<u32>> {
+    let (mut changed, catalog) = (Vec::new(), &pending.catalog);
+    let may_change = |id: u32| {
+        let mut upward = std::iter::successors(catalog.by_id(id), |table| catalog.partitioned(table.id));
+        upward.any(|table| table.id == moved || is_default(table))
+    };
+    for (id, constraint) in names.partition_constraints(may_change)? {
+        let known = pending.catalog.by_id(id).and_then(|table| table.family.partition.as_ref());
+        if known.is_some_and(|known| known.constraint != constraint) {
+            change_family(pending, id, |family| {
+                family.partition.iter_mut().for_each(|partition| partition.constraint.clone_from(&constraint));
+            });
+            changed.push(id);
+        }
+    }
+    Ok(changed)
+}
+
+/// Fails with 23514 if a stored row violates the partition's constraint.
+async fn check_rows(place: DdlScope<'_>, pending: &PendingDdl, id: u32, attached: bool) -> SqlResult<()> {
+    let Some(table) = pending.catalog.by_id(id) else { return Ok(()) };
+    let Some(partition) = &table.family.partition else { return Ok(()) };
+    let reader = place.transaction.reader(place.gateway, &[table]).await?;
+    let check = CheckDescriptor::unnamed(partition.constraint.clone());
+    let checked = place
+        .transaction
+        .guard
+        .run(validate::check(&reader, table, &Check::new(table, &check), place.transaction.evaluator))
+        .await;
+    checked.map_err(|error| match error.sqlstate {
+        SqlState::CHECK_VIOLATION => {
+            let message = match attached {
+                true => format!("partition constraint of relation \"{}\" is violated by some row", table.name),
+                false => format!(
+                    "updated partition constraint for default partition \"{}\" would be violated by some row",
+                    table.name
+                ),
+            };
+            SqlError::new(SqlState::CHECK_VIOLATION, message).with_table(&table.schema, &table.name)
+        }
+        _ => error,
+    })
+}
+
+/// Unlinks a dropped or detached table from the parent `from`, or from all its parents if that is `None`.
+pub fn leave(pending: &mut PendingDdl, table: u32, from: Option<u32>) -> SqlResult<()> {
+    let Some(family) = pending.catalog.by_id(table).map(|table| table.family.clone()) else { return Ok(()) };
+    let left: Vec<u32> = family.parents.into_iter().filter(|parent| from.is_none_or(|from| from == *parent)).collect();
+    let links = pending.catalog.by_id(table).map(|own| index_links(&pending.catalog, own)).unwrap_or_default();
+    for id in &left {
+        let Some(mut parent) = pending.catalog.by_id(*id).map(|parent| foreign_key::next(parent)) else { continue };
+        parent.family.children.retain(|child| *child != table);
+        parent.family.detach_pending.take_if(|child| *child == table);
+        parent.annotate(AnnotationKind::FormerChild, WHOLE, Some(String::new()));
+        for link in &links {
+            parent.annotate(AnnotationKind::FormerIndexChild, link.above, Some(String::new()));
+        }
+        pending.put(Arc::new(parent));
+    }
+    if !left.is_empty() {
+        change_family(pending, table, |family| {
+            family.parents.retain(|parent| !left.contains(parent));
+            family.partition = None;
+            family.remove_annotations(AnnotationKind::IndexLinks, |_| true);
+        });
+    }
+    // If the detached table is itself partitioned, its partitions' constraints still include its old bound. Recompute
+    // them.
+    if from.is_some() && family.partitioned_by.is_some() {
+        let names = analyzer_catalog::tree(&pending.catalog, table, None)?;
+        constrain(pending, &names, table)?;
+    }
+    // Recompute the default partition's constraint, which must accept the removed partition's values again.
+    if let ([parent], Some(_)) = (&left[..], &family.partition)
+        && pending.catalog.descendants(*parent).iter().skip(1).any(|member| is_default(member))
+    {
+        let names = analyzer_catalog::tree(&pending.catalog, *parent, None)?;
+        constrain(pending, &names, table)?;
+    }
+    Ok(())
+}
+
+/// Fails with 42809 (`wrong_object_type`).
+fn wrong_kind(message: impl Into<String>) -> SqlResult<()> {
+    Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message.into()))
+}
+
+pub(crate) fn check_partitioned(table: &Table) -> SqlResult<()> {
+    table.family.partitioned_by.as_ref().map(drop).ok_or_else(|| not_partitioned(format!("table \"{}\"", table.name)))
+}
+
+/// Runs ATTACH PARTITION. The new partition and its subpartitions get the parent's indexes and foreign keys.
+pub async fn attach(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    (table, partition): (&Table, &Table),
+    bound: &str,
+) -> SqlResult<()> {
+    check_partitioned(table)?;
+    match &partition.family {
+        TableRelationships { partition: Some(_), .. } => {
+            wrong_kind(format!("\"{}\" is already a partition", partition.name))
+        }
+        family if !family.parents.is_empty() => wrong_kind("cannot attach inheritance child as partition"),
+        TableRelationships { partitioned_by: None, children, .. } if !children.is_empty() => {
+            wrong_kind("cannot attach inheritance parent as partition")
+        }
+        _ => check_attachable(pending, partition, table),
+    }?;
+    enter(place, pending, (partition, false), std::slice::from_ref(table), Some(bound)).await?;
+    let occasion = partition_index::IndexCloneReason::Attach;
+    Box::pin(partition_index::inherit(place, pending, (partition.id, table.id), occasion)).await?;
+    for member in Vec::from_iter(pending.catalog.descendants(partition.id).into_iter().cloned()) {
+        let now = |pending: &PendingDdl| pending.catalog.by_id(member.id).unwrap_or(&member).clone();
+        check_keys(pending, member.id)?;
+        analyzer_catalog::around(&member, &pending.catalog)?;
+        for key in &table.foreign_keys {
+            let member = now(pending);
+            foreign_key::inherit(place.gateway, pending, (&member, table), key, place.transaction).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Like [`check_child`], for a new partition of `table`. Also fails with 42804 if it has further columns, and with
+/// 0A000 if it would inherit a foreign key to itself.
+fn check_attachable(pending: &PendingDdl, partition: &Table, table: &Table) -> SqlResult<()> {
+    let (name, members) = (&partition.name, pending.catalog.descendants(partition.id));
+    if let Some((_, extra)) = partition.visible().find(|(_, column)| table.position(&column.name).is_none()) {
+        let message =
+            format!("table \"{name}\" contains column \"{}\" not found in parent \"{}\"", extra.name, table.name);
+        return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message)
+            .with_detail("The new partition may contain only the columns present in parent."));
+    }
+    check_child(pending, partition, table)?;
+    let Some(key) = table.foreign_keys.iter().find(|key| members.iter().any(|own| own.id == key.parent)) else {
+        return Ok(());
+    };
+    let message = format!(
+        "cannot attach table \"{name}\" as a partition because it is referenced by foreign key \"{}\"",
+        key.name
+    );
+    Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+}
+
+/// Runs ALTER TABLE … INHERIT.
+pub async fn inherit(place: DdlScope<'_>, pending: &mut PendingDdl, table: &Table, parent: &Table) -> SqlResult<()> {
+    match (&table.family, &parent.family) {
+        (TableRelationships { partition: Some(_), .. }, _) => wrong_kind("cannot change inheritance of a partition"),
+        (TableRelationships { partitioned_by: Some(_), .. }, _) => {
+            wrong_kind("cannot change inheritance of partitioned table")
+        }
+        (_, TableRelationships { partitioned_by: Some(_), .. }) => {
+            wrong_kind(format!("cannot inherit from partitioned table \"{}\"", parent.name))
+        }
+        (_, TableRelationships { partition: Some(_), .. }) => wrong_kind("cannot inherit from a partition"),
+        (family, _) if family.parents.contains(&parent.id) => {
+            let message = format!("relation \"{}\" would be inherited from more than once", parent.name);
+            Err(SqlError::new(SqlState::DUPLICATE_TABLE, message))
+        }
+        _ => check_child(pending, table, parent),
+    }?;
+    let catalog = Arc::clone(&pending.catalog);
+    let columns = table
+        .columns
+        .iter()
+        .map(|column| column.name.clone())
+        .filter(|name| catalog.parents_with_column(table, name) == 0);
+    let checks =
+        table.checks.iter().map(|check| check.name.clone()).filter(|name| catalog.parents_with_check(table, name) == 0);
+    let table = inheritance::keep_local(pending, table, &Vec::from_iter(columns), &Vec::from_iter(checks));
+    enter(place, pending, (&table, false), std::slice::from_ref(parent), None).await
+}
+
+/// Runs ALTER TABLE … NO INHERIT.
+pub fn disinherit(pending: &mut PendingDdl, table: &Table, parent: &Table) -> SqlResult<()> {
+    if table.family.partition.is_some() {
+        return wrong_kind("cannot change inheritance of a partition");
+    }
+    if !table.family.parents.contains(&parent.id) {
+        let message = format!("relation \"{}\" is not a parent of relation \"{}\"", parent.name, table.name);
+        return Err(SqlError::new(SqlState::UNDEFINED_TABLE, message));
+    }
+    leave(pending, table.id, Some(parent.id))
+}
+
+/// Checks that a table can become a child of `parent`. Fails with 42804 if it lacks a column or constraint of the
+/// parent, and with 42P07 if the inheritance would be circular.
+fn check_child(pending: &PendingDdl, table: &TableDescriptor, parent: &TableDescriptor) -> SqlResult<()> {
+    let wrong = |message: String| Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
+    if pending.catalog.descendants(table.id).iter().any(|below| below.id == parent.id) {
+        let detail = format!("\"{}\" is already a child of \"{}\".", parent.name, table.name);
+        return Err(SqlError::new(SqlState::DUPLICATE_TABLE, "circular inheritance not allowed").with_detail(detail));
+    }
+    let has_transition_rows = |object: &&catalog::Object| {
+        let words = catalog::snapshot::directory::words(&object.statements.concat());
+        object.kind == pg::ObjectKind::Trigger
+            && object.goes_with(table.id)
+            && words.contains("referencing")
+            && words.contains("row")
+    };
+    if let Some(trigger) = pending.catalog.users_of(table.id).find(has_transition_rows) {
+        let (one, many) = if parent.family.partitioned_by.is_some() {
+            ("a partition", "on partitions")
+        } else {
+            ("an inheritance child", "in inheritance hierarchies")
+        };
+        let message = format!("trigger \"{}\" prevents table \"{}\" from becoming {one}", trigger.name, table.name);
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+            .with_detail(format!("ROW triggers with transition tables are not supported {many}.")));
+    }
+    for (_, column) in parent.visible() {
+        let Some(own) = table.position(&column.name).map(|at| &table.columns[at]) else {
+            return wrong(format!("child table is missing column \"{}\"", column.name));
+        };
+        if own.column_type != column.column_type {
+            let (table, name) = (&table.name, &column.name);
+            return wrong(format!("child table \"{table}\" has different type for column \"{name}\""));
+        }
+        if table.declared_collation(own) != parent.declared_collation(column) {
+            let message = format!("child table \"{}\" has different collation for column \"{}\"", table.name, own.name);
+            return Err(SqlError::new(SqlState("42P21"), message));
+        }
+        if own.generated.is_none() && column.generated.is_some() {
+            return wrong(format!("column \"{}\" in child table must be a generated column", column.name));
+        }
+        if own.nullable && !column.nullable {
+            return wrong(format!("column \"{}\" in child table must be marked NOT NULL", column.name));
+        }
+    }
+    inherited_constraints::check(&pending.catalog, table, parent)
+}

@@ -1,0 +1,124 @@
+//! Creates and removes the [constraints](catalog::snapshot::partition_constraint) that foreign keys have for referenced
+//! partitions.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use catalog::{
+    CatalogSnapshot, ForeignKeyDescriptor, Table, analyzer_catalog,
+    annotation::AnnotationKind,
+    error::{SqlError, SqlResult, SqlState},
+    oids,
+};
+use gateway::Gateway;
+use pg::{ddl::AlterAction, partition_bounds::PartitionBounds};
+
+use crate::{
+    PendingDdl,
+    constraint::{self, foreign_key},
+    index,
+};
+
+/// After a DDL statement, updates the constraints of the partitions whose ancestors or foreign keys have changed.
+pub async fn settle(gateway: &Gateway, before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<()> {
+    let mut roots = BTreeSet::new();
+    for table in pending.tables_since(before) {
+        let may_change = |key: &&ForeignKeyDescriptor| match before.by_id(table.id) {
+            Some(old) => old.foreign_keys != table.foreign_keys || old.family.parents != table.family.parents,
+            None => pending.catalog.inherited_key(table, key).is_none(),
+        };
+        roots.extend(table.foreign_keys.iter().filter(may_change).map(|key| key.parent).chain([table.id]));
+    }
+    update(gateway, pending, roots).await
+}
+
+/// Returns the referenced partitions that have no constraint at all, as in the catalog of an older release.
+pub fn missing(catalog: &CatalogSnapshot) -> BTreeSet<u32> {
+    let referenced = catalog.tables().filter(|table| table.family.partition.is_some());
+    let lacking = referenced.filter(|table| {
+        table.partition_constraints().next().is_none()
+            && catalog.keys_on(table).iter().any(|(_, key)| key.parent != table.id)
+    });
+    lacking.map(|table| table.id).collect()
+}
+
+/// Gives the tables `roots` and their partitions exactly the constraints that the foreign keys to their ancestors need.
+pub async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet<u32>) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    let members = BTreeSet::from_iter(roots.into_iter().flat_map(|id| catalog.with_partitions(id)).map(|own| own.id));
+    let mut is_declared = BTreeMap::new();
+    let mut lacking = BTreeMap::<u32, (&Table, &ForeignKeyDescriptor, Vec<u32>)>::new();
+    for table in members.into_iter().filter_map(|id| catalog.by_id(id)) {
+        let mut keys = catalog.keys_on(table);
+        keys.retain(|(child, key)| {
+            key.parent != table.id
+                && *is_declared.entry(key.id).or_insert_with(|| catalog.inherited_key(child, key).is_none())
+        });
+        for (gone, ..) in table.partition_constraints().filter(|own| keys.iter().all(|(_, key)| key.id != own.0)) {
+            annotate(pending, table.id, gone, None);
+        }
+        for (child, key) in keys.into_iter().filter(|(_, key)| table.partition_constraint(key.id).is_none()) {
+            lacking.entry(key.id).or_insert((child, key, Vec::new())).2.push(table.id);
+        }
+    }
+    for (child, key, mut partitions) in lacking.into_values() {
+        if partitions.len() > 1 {
+            let order = in_bound_order(&catalog, key.parent)?;
+            partitions.sort_by_cached_key(|id| order.iter().position(|known| known == id));
+        }
+        let first_id = gateway.new_ids(partitions.len() as u32).await?;
+        let (columns, taken) = (index::joined(child, &key.columns), constraint::names_of(child));
+        for (id, partition) in (first_id..).zip(partitions) {
+            let name = pending.catalog.free_name(&child.schema, [&child.name, &columns], "fkey", &taken);
+            annotate(pending, partition, key.id, Some(format!("{id},{name}")));
+        }
+    }
+    Ok(())
+}
+
+fn annotate(pending: &mut PendingDdl, partition: u32, key: u32, constraint: Option<String>) {
+    let Some(mut new) = pending.catalog.by_id(partition).map(|table| foreign_key::next(table)) else { return };
+    new.annotate(AnnotationKind::PartitionConstraint, key, constraint);
+    pending.put(Arc::new(new));
+}
+
+/// Returns the ids of a table and its partitions, depth first and in the order of their bounds. PostgreSQL numbers the
+/// constraints in that order. Partitions whose bounds cannot be evaluated are left out.
+fn in_bound_order(catalog: &CatalogSnapshot, table: u32) -> SqlResult<Vec<u32>> {
+    let (names, mut next, mut order) = (analyzer_catalog::tree(catalog, table, None)?, vec![table], Vec::new());
+    while let Some(id) = next.pop() {
+        order.push(id);
+        let bounds = PartitionBounds::of(&names, oids::of(id)).ok().flatten();
+        let partitions = bounds.map(|bounds| bounds.partitions).unwrap_or_default();
+        next.extend(partitions.into_iter().rev().filter_map(pg::oids::id_of));
+    }
+    Ok(order)
+}
+
+/// Fails for a subcommand of ALTER TABLE that would change a partition constraint of `table` by itself: with 42P16 for
+/// DROP, 55000 for ALTER and 0A000 for RENAME.
+pub(crate) fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) -> SqlResult<()> {
+    let (AlterAction::DropConstraint { name, .. }
+    | AlterAction::AlterConstraint(name, _)
+    | AlterAction::RenameConstraint { old: name, .. }) = action
+    else {
+        return Ok(());
+    };
+    let Some(key) = key_of(catalog, table, name) else { return Ok(()) };
+    Err(match action {
+        AlterAction::DropConstraint { .. } => {
+            let message = format!("cannot drop inherited constraint \"{name}\" of relation \"{}\"", table.name);
+            SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)
+        }
+        AlterAction::AlterConstraint(..) => foreign_key::not_alterable((table, name), (table, key)),
+        _ => SqlError::unsupported("renaming the constraint that a foreign key has for one referenced partition"),
+    })
+}
+
+/// If `name` is a partition constraint of `table`, returns its foreign key.
+pub(crate) fn key_of<'a>(catalog: &'a CatalogSnapshot, table: &Table, name: &str) -> Option<&'a ForeignKeyDescriptor> {
+    let own = catalog.partition_constraints_named(name).into_iter().find(|own| own.child.id == table.id)?;
+    (!table.has_constraint(name)).then_some(own.key)
+}

@@ -1,0 +1,339 @@
+//! Indexes of partitioned tables (PostgreSQL manual, 5.11.2.2).
+//!
+//! Each partition records which of its indexes are attached to those of its parent ([`index_links`]). An index of a
+//! partitioned table is valid once every partition has a valid index attached to it.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, Table, TableDescriptor,
+    access::Class,
+    annotation::AnnotationKind,
+    dependency::index_links,
+    descriptor::{PRIMARY_INDEX, index_links::IndexLink},
+    error::{SqlError, SqlResult, SqlState},
+    indexes::{self, Index},
+    name::RelationName,
+    oids,
+};
+use futures::future::BoxFuture;
+use pg::ddl::{Constraint, CreateIndex};
+use proto::version::Feature;
+
+use super::DdlScope;
+use crate::{
+    PendingDdl,
+    constraint::{self, foreign_key},
+    index, partition,
+    table::definition,
+};
+
+/// Why a partition needs an index for one of its parent's.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IndexCloneReason {
+    /// The parent's index is new. An invalid index of the partition will do, and makes the parent's invalid.
+    NewIndex,
+    /// The partition was just created, with copies of the parent's indexes.
+    NewPartition,
+    /// An existing table is being attached.
+    Attach,
+}
+
+pub(crate) fn current(pending: &PendingDdl, id: u32) -> SqlResult<Table> {
+    pending.catalog.by_id(id).cloned().ok_or_else(|| SqlError::internal(format!("table {id} has gone")))
+}
+
+pub(crate) fn described(table: &TableDescriptor, id: u32) -> Option<Index<'_>> {
+    indexes::of(table).find(|index| index.oid == oids::index(table, id))
+}
+
+/// Returns whether two indexes have the same definition. As in PostgreSQL, their sort orders may differ.
+fn has_same_definition(own: &Index<'_>, above: &Index<'_>) -> bool {
+    let shape = |index: &Index<'_>| {
+        let columns = index.columns.iter().map(|column| {
+            let class = column.key.as_ref().map(|key| key.class.as_ref().map(|class| class.name.clone()));
+            ((column.number != 0).then(|| column.name.clone()), class)
+        });
+        (index.method, index.unique, index.nulls_distinct, index.immediate, Vec::from_iter(columns))
+    };
+    let expressions = |index: &Index<'_>| {
+        let keys = index.on_expressions.into_iter().flat_map(|own| &own.keys).zip(&index.columns);
+        let computed = keys.filter(|(_, column)| column.number == 0).map(|(key, _)| key.expr.clone());
+        Vec::from_iter(computed.chain(index.on_expressions.and_then(|own| own.predicate.clone())))
+    };
+    let (ours, theirs) = (expressions(own), expressions(above));
+    shape(own) == shape(above)
+        && own.on_expressions.is_none_or(|own| own.exclusion.is_none())
+        && ours.len() == theirs.len()
+        && ours.iter().zip(&theirs).all(|(one, other)| pg::binding::same_expression(one, other))
+}
+
+/// Returns whether the index `link.own` of `table` has the definition of the index `link.above` of `parent`.
+fn matches(table: &TableDescriptor, parent: &TableDescriptor, link: IndexLink) -> bool {
+    let pair = described(table, link.own).zip(described(parent, link.above));
+    pair.is_some_and(|(own, above)| has_same_definition(&own, &above))
+}
+
+/// Returns the name of a key column of the primary key `above` that allows NULL in the partition `table`.
+fn nullable_key(table: &TableDescriptor, parent: &TableDescriptor, above: u32) -> Option<String> {
+    let key = described(parent, above).filter(|index| index.primary)?;
+    let is_nullable = |name: &&String| table.position(name).is_some_and(|at| table.columns[at].nullable);
+    key.key_names().find(is_nullable).cloned()
+}
+
+/// Returns whether the cluster version allows recording the hierarchy.
+async fn is_recorded(place: DdlScope<'_>) -> SqlResult<bool> {
+    match place.gateway.check_cluster_version(&[Feature::ExtendedObjects]).await {
+        Err(error) if error.sqlstate == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE => Ok(false),
+        checked => checked.map(|()| true),
+    }
+}
+
+pub(crate) fn change(pending: &mut PendingDdl, table: &Table, change: impl FnOnce(&mut TableDescriptor)) {
+    let mut new = foreign_key::next(table);
+    change(&mut new);
+    pending.put(Arc::new(new));
+}
+
+pub(crate) fn set_incomplete(pending: &mut PendingDdl, table: &Table, index: u32, is_incomplete: bool) {
+    change(pending, table, |new| new.annotate(AnnotationKind::IncompleteIndex, index, is_incomplete.then(String::new)));
+}
+
+/// Records one more link, if the partition records any. `is_copy` says that its index was made for the parent's.
+pub(crate) fn add_link(pending: &mut PendingDdl, table: &Table, link: IndexLink, is_copy: bool) {
+    if table.stored_index_links().is_none() {
+        return;
+    }
+    let mut links = index_links(&pending.catalog, table);
+    links.push(link);
+    change(pending, table, |new| {
+        new.store_index_links(&links);
+        if is_copy {
+            new.annotate(AnnotationKind::InheritedIndex, link.own, Some(String::new()));
+        }
+    });
+}
+
+/// Runs CREATE INDEX. Returns a notice for the client, if there is one.
+pub async fn create(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    create: &CreateIndex,
+) -> SqlResult<Option<SqlError>> {
+    let table =
+        pending.catalog.relation(&create.table).ok().cloned().filter(|table| table.family.partitioned_by.is_some());
+    let Some(table) = table else { return index::create(place.gateway, pending, create, place.transaction).await };
+    if create.concurrently && !table.is_temporary() {
+        let message = format!("cannot create index on partitioned table \"{}\" concurrently", table.name);
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    let create = CreateIndex { concurrently: false, ..create.clone() };
+    let notice = index::create(place.gateway, pending, &create, place.transaction).await?;
+    extend(place, pending, &table, create.only).await.map(|()| notice)
+}
+
+/// Gives the partitions of a table an index for each one that the table did not have as `before`. With `only` they get
+/// none, and the new indexes are invalid.
+pub(crate) fn extend<'a>(
+    place: DdlScope<'a>,
+    pending: &'a mut PendingDdl,
+    before: &'a TableDescriptor,
+    only: bool,
+) -> BoxFuture<'a, SqlResult<()>> {
+    Box::pin(async move {
+        let (old, mut added) = (before.index_ids(), current(pending, before.id)?.index_ids());
+        added.retain(|id| !old.contains(id));
+        if added.is_empty() || before.family.partitioned_by.is_none() {
+            return Ok(());
+        }
+        partition::check_keys(pending, before.id)?;
+        // A new primary key has the id of a dropped one, but must not take over its `relhassubclass`.
+        if added.contains(&PRIMARY_INDEX) {
+            let table = current(pending, before.id)?;
+            change(pending, &table, |new| new.annotate(AnnotationKind::FormerIndexChild, PRIMARY_INDEX, None));
+        }
+        let is_recorded = is_recorded(place).await?;
+        let mut incomplete = Vec::new();
+        for id in before.family.children.clone() {
+            let partition = current(pending, id)?;
+            if is_recorded && partition.stored_index_links().is_none() {
+                let mut links = index_links(&pending.catalog, &partition);
+                links.retain(|link| !added.contains(&link.above));
+                change(pending, &partition, |new| new.store_index_links(&links));
+            }
+            for above in added.clone() {
+                let is_valid =
+                    !only && provide(place, pending, (id, before.id), above, IndexCloneReason::NewIndex).await?;
+                if !is_valid && is_recorded && !incomplete.contains(&above) {
+                    incomplete.push(above);
+                }
+            }
+        }
+        for index in incomplete {
+            let table = current(pending, before.id)?;
+            set_incomplete(pending, &table, index, true);
+        }
+        Ok(())
+    })
+}
+
+/// Gives a table that has just become a partition of `parent` an index for each of the parent's.
+pub(crate) async fn inherit(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    (table, parent): (u32, u32),
+    occasion: IndexCloneReason,
+) -> SqlResult<()> {
+    if is_recorded(place).await? {
+        let partition = current(pending, table)?;
+        change(pending, &partition, |new| new.store_index_links(&[]));
+    }
+    let indexes = current(pending, parent)?.index_ids();
+    for above in indexes {
+        provide(place, pending, (table, parent), above, occasion).await?;
+    }
+    Ok(())
+}
+
+/// Attaches a fitting index of a partition to the index `above` of its parent, and creates one if there is none.
+/// Returns whether the attached index is valid.
+async fn provide(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    (table, parent): (u32, u32),
+    above: u32,
+    occasion: IndexCloneReason,
+) -> SqlResult<bool> {
+    let (table, parent) = (current(pending, table)?, current(pending, parent)?);
+    let links = index_links(&pending.catalog, &table);
+    let found = table.index_ids().into_iter().find(|&own| {
+        links.iter().all(|link| link.own != own || link.above == above)
+            && matches(&table, &parent, IndexLink { own, above })
+            && (table.is_key_index(own) || !parent.is_key_index(above))
+            && (table.is_valid_index(own) || occasion != IndexCloneReason::Attach)
+            && nullable_key(&table, &parent, above).is_none()
+    });
+    let own = match found {
+        Some(own) => own,
+        None => Box::pin(copy(place, pending, &table, &parent, above)).await?,
+    };
+    let is_copy = found.is_none() || occasion == IndexCloneReason::NewPartition;
+    if let Some(names) = parent.annotation(AnnotationKind::IndexColumnNames, above).filter(|_| is_copy) {
+        let (now, names) = (current(pending, table.id)?, Some(names.to_owned()));
+        change(pending, &now, |new| new.annotate(AnnotationKind::IndexColumnNames, own, names));
+    }
+    if found.is_none() {
+        extend(place, pending, &table, false).await?;
+    }
+    let table = current(pending, table.id)?;
+    add_link(pending, &table, IndexLink { own, above }, is_copy);
+    Ok(table.is_valid_index(own))
+}
+
+/// Returns the name that PostgreSQL generates for a copy on `table` of the index `above` of `parent`. It derives from
+/// the names that the columns had when that index was created.
+pub(crate) fn name_of_copy(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    parent: &TableDescriptor,
+    above: u32,
+) -> Option<String> {
+    let (original, mut parts) = (described(parent, above)?, Vec::new());
+    for (at, name) in original.attribute_names(parent).into_iter().enumerate() {
+        let is_computed = original.columns.get(at).is_some_and(|column| column.number == 0);
+        let key = original.on_expressions.and_then(|own| own.keys.get(at)).filter(|_| is_computed);
+        let derived = key.and_then(|key| pg::column_name(&catalog.without_aliases(&key.expr)));
+        index::push_name_part(&mut parts, derived.as_deref().unwrap_or(name));
+    }
+    let label = if parent.is_key_index(above) { "key" } else { "idx" };
+    let (columns, label) = if original.primary { (String::new(), "pkey") } else { (parts.join("_"), label) };
+    let taken = if parent.is_key_index(above) { constraint::names_of(table) } else { Vec::new() };
+    Some(catalog.free_name(&table.schema, [&table.name, &columns], label, &taken))
+}
+
+/// Creates on `table` a copy of the index `above` of `parent`, with its constraint. Returns the copy's id.
+pub(crate) async fn copy(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    table: &Table,
+    parent: &Table,
+    above: u32,
+) -> SqlResult<u32> {
+    let mut original = TableDescriptor::clone(parent);
+    original.primary_key.take_if(|_| above != PRIMARY_INDEX);
+    original.indexes.retain(|index| index.id == above);
+    original.expression_indexes.retain(|index| index.id == above);
+    let name = name_of_copy(&pending.catalog, table, parent, above);
+    let key = definition::keys(&original).next();
+    if let Some(mut key) = key {
+        key.name.clone_from(&name);
+        constraint::add(place.gateway, pending, table, &Constraint::Key(key), (false, place.transaction)).await?;
+    }
+    let statements = definition::indexes(&original, &RelationName::qualified(&table.schema, &table.name))?;
+    for mut statement in statements {
+        statement.name.clone_from(&name);
+        index::create(place.gateway, pending, &statement, place.transaction).await?;
+    }
+    let table = current(pending, table.id)?;
+    name.and_then(|name| table.index_id(&name)).ok_or_else(|| SqlError::internal("a partition has not got its index"))
+}
+
+/// Returns the table and the id of the named index. Fails with 42P01 for an unknown name, and with 42P17 for another
+/// relation.
+fn resolve(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<(Table, u32)> {
+    let is_index = catalog.securable_relation(&name.pair())?.class == Class::Index;
+    let table = catalog.table_of_index(name.schema.as_deref(), &name.name).filter(|_| is_index);
+    let found = table.and_then(|table| Some((Arc::clone(table), table.index_id(&name.name)?)));
+    found.ok_or_else(|| SqlError::new(SqlState("42P17"), format!("\"{}\" is not an index", name.name)))
+}
+
+/// Runs ALTER INDEX `above` ATTACH PARTITION `own`. Fails with 55000 if either has no room for the other, and with
+/// 42P17 if their definitions differ.
+pub fn attach(pending: &mut PendingDdl, above: &RelationName, own: &RelationName) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    let ((parent, above_id), (table, own_id)) = (resolve(&catalog, above)?, resolve(&catalog, own)?);
+    let (link, links) = (IndexLink { own: own_id, above: above_id }, index_links(&catalog, &table));
+    let is_partition = catalog.partitioned(table.id).is_some_and(|known| known.id == parent.id);
+    let (own, above) = (&own.name, &above.name);
+    let (taken, different) = (SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, SqlState("42P17"));
+    let (state, detail) = if !is_partition {
+        (taken, format!("Index \"{own}\" is not an index on any partition of table \"{}\".", parent.name))
+    } else if links.contains(&link) {
+        return validate(pending, parent.id, above_id);
+    } else if links.iter().any(|other| other.above == above_id) {
+        (taken, format!("Another index is already attached for partition \"{}\".", table.name))
+    } else if links.iter().any(|other| other.own == own_id) {
+        (taken, format!("Index \"{own}\" is already attached to another index."))
+    } else if !matches(&table, &parent, link) {
+        (different, "The index definitions do not match.".to_owned())
+    } else if parent.is_key_index(above_id) && !table.is_key_index(own_id) {
+        let constraint = format!("The index \"{above}\" belongs to a constraint in table \"{}\"", parent.name);
+        (different, format!("{constraint} but no constraint exists for index \"{own}\"."))
+    } else if let Some(column) = nullable_key(&table, &parent, above_id) {
+        (different, format!("Column \"{column}\" of relation \"{}\" is not marked NOT NULL.", table.name))
+    } else {
+        add_link(pending, &table, link, false);
+        return validate(pending, parent.id, above_id);
+    };
+    let message = format!("cannot attach index \"{own}\" as a partition of index \"{above}\"");
+    Err(SqlError::new(state, message).with_detail(detail))
+}
+
+/// Makes an index of a partitioned table valid if each partition has a valid index attached to it. Then does the same
+/// for the index above.
+fn validate(pending: &mut PendingDdl, table: u32, index: u32) -> SqlResult<()> {
+    let (catalog, table) = (Arc::clone(&pending.catalog), current(pending, table)?);
+    let is_covered = |partition: &Table| {
+        index_links(&catalog, partition).iter().any(|link| link.above == index && partition.is_valid_index(link.own))
+    };
+    if !table.family.children.iter().filter_map(|id| catalog.by_id(*id)).all(is_covered) {
+        return Ok(());
+    }
+    if !table.is_valid_index(index) {
+        set_incomplete(pending, &table, index, false);
+    }
+    match (catalog.partitioned(table.id), index_links(&catalog, &table).into_iter().find(|link| link.own == index)) {
+        (Some(parent), Some(link)) => validate(pending, parent.id, link.above),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,4 @@
+//! Publications and subscriptions in the catalog.
+
+pub mod publication;
+pub mod subscription;

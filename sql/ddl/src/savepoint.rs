@@ -1,0 +1,211 @@
+//! ROLLBACK TO for schema changes, and for the rows of tables that other transactions cannot see yet.
+//!
+//! A savepoint keeps the transaction's pending schema changes, and ROLLBACK TO restores them. Writes to existing tables
+//! are in the transaction's buffer, which has its own savepoints. But the rows of a table that the transaction has
+//! created, truncated or rewritten are committed immediately, under a storage id (key prefix) that no other session
+//! knows. So a savepoint also keeps a snapshot of those rows:
+//!
+//! ```text
+//!   SAVEPOINT    snapshot S of storage 7       ROLLBACK TO    not written since: the table stays at 7
+//!                                                             otherwise: what S sees of 7 is copied to 8, the table moves to 8
+//! ```
+//!
+//! Nothing is undone in place, because an in-flight write of a failed statement may arrive late. It then lands in 7,
+//! which the table no longer uses. Storage created since the savepoint is deleted as garbage (`gateway::garbage`).
+//! Storage that a savepoint may still need is kept until the transaction ends.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use bytes::{Bytes, BytesMut};
+use catalog::{
+    error::{SqlError, SqlResult},
+    garbage, store,
+};
+use gateway::Gateway;
+use kv::{CommitOptions, CommitTsFloor, ScanOptions, Txn};
+use proto::keyspace::{SQL_KEYSPACE, index_prefix, split_prefix};
+
+use super::PendingDdl;
+
+/// A table's old and new storage id. A storage id is the prefix of the keys of a table's rows and index entries.
+pub type StorageMove = (u32, u32);
+
+/// The state of a transaction's schema changes at a savepoint.
+#[derive(Clone, Default)]
+pub struct DdlSavepoint {
+    /// The transaction's uncommitted schema changes as they were at the savepoint.
+    pub pending: Option<Arc<PendingDdl>>,
+    /// A snapshot of the rows of tables that the transaction has created, truncated or rewritten, if there are any.
+    pub snapshot: Option<Txn>,
+}
+
+impl DdlSavepoint {
+    /// Captures the transaction's uncommitted schema changes for a new savepoint. Reuses `last`, the state at the
+    /// previous savepoint, if nothing has changed since.
+    pub async fn now(
+        gateway: &Gateway,
+        pending: Option<&Arc<PendingDdl>>,
+        last: Option<&DdlSavepoint>,
+    ) -> SqlResult<Self> {
+        let Some(pending) = pending else { return Ok(DdlSavepoint::default()) };
+        if let Some(last) = last.filter(|last| last.pending.as_ref().is_some_and(|known| Arc::ptr_eq(known, pending))) {
+            return Ok(last.clone());
+        }
+        let snapshot = match pending.unpublished.is_empty() {
+            true => None,
+            false => Some(gateway.client().begin().await?),
+        };
+        Ok(DdlSavepoint { pending: Some(Arc::clone(pending)), snapshot })
+    }
+
+    /// Computes the schema changes after a ROLLBACK TO this savepoint; `now` are the current ones. The caller applies
+    /// the result.
+    ///
+    /// Writes to an uncommitted table are undone by copying its rows, as of the savepoint, to a new storage id (key
+    /// prefix). The result includes the old and new storage id of each such table.
+    pub async fn restore(
+        &self,
+        gateway: &Arc<Gateway>,
+        now: Option<&PendingDdl>,
+    ) -> SqlResult<(Option<PendingDdl>, Vec<StorageMove>)> {
+        let (Some(kept), Some(now)) = (&self.pending, now) else { return Ok((None, Vec::new())) };
+        let mut restored = PendingDdl::clone(kept);
+        restored.fills = now.fills.clone();
+        let mut moves = Vec::new();
+        for from in kept.filled_since(now) {
+            let to = gateway.new_ids(1).await?;
+            gateway.note_garbage(garbage::Garbage::Storage(to)).await?;
+            moves.push((from, to));
+            if let Some(snapshot) = &self.snapshot
+                && let Err(error) = copy(gateway, snapshot, (from, to)).await
+            {
+                gateway.collect(moves.into_iter().map(|(_, to)| to).collect());
+                return Err(error);
+            }
+            restored.move_storage(from, to);
+        }
+        Ok((Some(restored), moves))
+    }
+}
+
+/// Returns `key` with the table key prefix `from` replaced by `to`; `None` if `key` does not have the prefix `from`.
+fn moved(key: &[u8], (from, to): StorageMove) -> Option<Bytes> {
+    let (keyspace, storage_id, index, rest) = split_prefix(key)?;
+    if (keyspace, storage_id) != (SQL_KEYSPACE, from) {
+        return None;
+    }
+    let mut moved = BytesMut::from(&index_prefix(SQL_KEYSPACE, to, index)[..]);
+    moved.extend_from_slice(rest);
+    Some(moved.freeze())
+}
+
+/// Copies a table's rows and index entries, as `snapshot` sees them, to a new key prefix (storage id).
+async fn copy(gateway: &Gateway, snapshot: &Txn, way: StorageMove) -> SqlResult<()> {
+    let mut scan = snapshot.scan(ScanOptions { range: store::rows_of(way.0), ..Default::default() });
+    while let Some(page) = scan.next_page().await? {
+        if page.rows.is_empty() {
+            continue;
+        }
+        let txn = gateway.client().begin().await?;
+        for (key, value) in page.rows {
+            let key = moved(&key, way).ok_or_else(|| SqlError::internal("a scan gave a key of another table"))?;
+            txn.put(key, value)?;
+        }
+        txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await?;
+    }
+    Ok(())
+}
+
+impl PendingDdl {
+    /// Counts a batch of writes to a table that this transaction has created or rewritten. ROLLBACK TO uses the counts
+    /// to tell which of these tables were written since the savepoint.
+    pub fn fill(&mut self, storage_id: u32) {
+        *self.fills.entry(storage_id).or_default() += 1;
+    }
+
+    /// Returns the storage ids (key prefixes) of the uncommitted tables that were written since the savepoint state
+    /// `self`. `later` is the transaction's current state.
+    fn filled_since(&self, later: &PendingDdl) -> Vec<u32> {
+        let filled = |id: &u32| self.fills.get(id) != later.fills.get(id);
+        self.unpublished.iter().copied().filter(filled).collect()
+    }
+
+    fn move_storage(&mut self, from: u32, to: u32) {
+        let table = self.catalog.tables().find(|table| table.storage_id == from);
+        if let Some(mut table) = table.map(|table| (**table).clone()) {
+            table.storage_id = to;
+            self.replace_storage(from, Arc::new(table));
+        }
+    }
+
+    /// Returns the data to delete on a rollback to the earlier state `kept`: the storage ids (key prefixes) of the
+    /// tables created since, and the indexes built since on existing tables.
+    pub fn made_since(&self, kept: Option<&PendingDdl>) -> (Vec<u32>, Vec<(u32, u32)>) {
+        let all = |pending: &PendingDdl| -> BTreeSet<u32> {
+            pending.unpublished.iter().chain(&pending.discarded).copied().collect()
+        };
+        let all_indexes =
+            |pending: &PendingDdl| [&pending.unpublished_indexes[..], &pending.discarded_indexes].concat();
+        let (storage, indexes) = kept.map(|kept| (all(kept), all_indexes(kept))).unwrap_or_default();
+        let index = |index: &(u32, u32)| !indexes.contains(index);
+        (all(self).difference(&storage).copied().collect(), all_indexes(self).into_iter().filter(index).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use catalog::{CatalogSnapshot, TableDescriptor};
+
+    fn pending(storage_ids: &[u32]) -> PendingDdl {
+        let mut pending = PendingDdl::new(&CatalogSnapshot::new(1, []));
+        for id in storage_ids {
+            let table = TableDescriptor::new(10 * id, format!("t{id}"), Vec::new(), Vec::new());
+            pending.create(Arc::new(TableDescriptor { storage_id: *id, ..table }));
+        }
+        pending
+    }
+
+    #[test]
+    fn only_what_was_written_since_moves() {
+        let mut kept = pending(&[100, 101]);
+        kept.fill(100);
+        let mut now = kept.clone();
+        assert!(kept.filled_since(&now).is_empty());
+        now.fill(101);
+        assert_eq!(kept.filled_since(&now), [101]);
+        let mut restored = kept.clone();
+        restored.move_storage(101, 102);
+        assert_eq!(
+            (&restored.unpublished[..], &restored.discarded[..], &restored.changes.garbage[..]),
+            (&[100, 102][..], &[101][..], &[][..])
+        );
+        assert_eq!(restored.catalog.by_id(1010).map(|table| table.storage_id), Some(102));
+        assert_eq!(restored.changes.put.len(), 2);
+    }
+
+    #[test]
+    fn what_nobody_goes_back_to_is_garbage() {
+        let kept = pending(&[100]);
+        let mut now = kept.clone();
+        let table = Arc::clone(now.catalog.by_id(1000).expect("it was created"));
+        now.drop(&table);
+        now.create(Arc::new(TableDescriptor { id: 2000, storage_id: 200, name: "u".into(), ..(*table).clone() }));
+        now.unpublished_indexes.push((5, 6));
+        assert_eq!(now.made_since(Some(&kept)), (vec![200], vec![(5, 6)]));
+        assert_eq!(now.made_since(None), (vec![100, 200], vec![(5, 6)]));
+        assert_eq!(kept.made_since(Some(&now)), (Vec::new(), Vec::new()));
+        now.discard_index((5, 6));
+        now.discard_index((5, 7));
+        assert_eq!((&now.discarded_indexes[..], &now.changes.dropped_indexes[..]), (&[(5, 6)][..], &[(5, 7)][..]));
+        assert_eq!(now.made_since(Some(&kept)).1, [(5, 6)]);
+    }
+
+    #[test]
+    fn keys_move_with_their_table() {
+        let key = |storage_id| [&index_prefix(SQL_KEYSPACE, storage_id, 3)[..], b"rest"].concat();
+        assert_eq!(moved(&key(7), (7, 8)).as_deref(), Some(&key(8)[..]));
+        assert_eq!(moved(&key(6), (7, 8)), None);
+        assert_eq!(moved(b"short", (7, 8)), None);
+    }
+}

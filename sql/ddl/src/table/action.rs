@@ -1,0 +1,198 @@
+//! The subcommands of ALTER TABLE about identity, generation, deferral and triggers. None of them rewrites rows.
+
+use std::sync::Arc;
+
+use catalog::{
+    Identity, Object, Sequence, Table,
+    access::denied,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    foreign_key::Deferral,
+    name::quoted,
+};
+use gateway::Gateway;
+use pg::{
+    ObjectKind,
+    ddl::{SequenceOptions, TriggerSelection},
+};
+
+use crate::{PendingDdl, constraint::foreign_key, object::sequence};
+
+/// Returns `error`, or with IF EXISTS a "skipping" notice instead.
+fn skipped(error: SqlError, if_exists: bool) -> SqlResult<Option<SqlError>> {
+    match if_exists {
+        true => Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, format!("{}, skipping", error.message)))),
+        false => Err(error),
+    }
+}
+
+/// Returns error 55000: the column is not of the kind `what`.
+fn is_not(table: &Table, column: &str, what: &str) -> SqlError {
+    let message = format!("column \"{column}\" of relation \"{}\" is not {what}", table.name);
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
+
+fn identity_sequence(pending: &PendingDdl, table: &Table, at: usize) -> SqlResult<Sequence> {
+    let column = &table.columns[at];
+    let sequence = column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id));
+    sequence.cloned().ok_or_else(|| is_not(table, &column.name, "an identity column"))
+}
+
+/// Runs SET GENERATED, RESTART or SET of a sequence option on an identity column.
+pub(crate) async fn set_identity(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    (table, at): (&Table, usize),
+    options: &SequenceOptions,
+) -> SqlResult<()> {
+    let drawn = identity_sequence(pending, table, at)?;
+    sequence::set_options(gateway, pending, &drawn, options).await?;
+    let mut new = foreign_key::next(table);
+    if let Some(always) = options.always {
+        new.columns[at].identity = Some(if always { Identity::Always } else { Identity::ByDefault });
+    }
+    pending.put(Arc::new(new));
+    Ok(())
+}
+
+/// Runs ALTER COLUMN … DROP IDENTITY on the column at position `at`. Returns a notice if IF EXISTS skips it.
+pub(crate) fn drop_identity(
+    pending: &mut PendingDdl,
+    table: &Table,
+    at: usize,
+    if_exists: bool,
+) -> SqlResult<Option<SqlError>> {
+    match identity_sequence(pending, table, at) {
+        Ok(drawn) => pending.drop_sequence(&drawn),
+        Err(error) => return skipped(error, if_exists),
+    }
+    let mut new = foreign_key::next(table);
+    (new.columns[at].identity, new.columns[at].sequence) = (None, None);
+    pending.put(Arc::new(new));
+    Ok(None)
+}
+
+/// Runs DROP EXPRESSION on the table and its descendants. Returns a notice if IF EXISTS skips the subcommand.
+pub(crate) fn drop_expression(
+    pending: &mut PendingDdl,
+    table: &Table,
+    name: &str,
+    (if_exists, only): (bool, bool),
+) -> SqlResult<Option<SqlError>> {
+    let catalog = Arc::clone(&pending.catalog);
+    if table.columns[table.place_of(name)?].generated.is_none() {
+        return skipped(is_not(table, name, "a stored generated column"), if_exists);
+    }
+    if only && !table.family.children.is_empty() {
+        let message = "ALTER TABLE / DROP EXPRESSION must be applied to child tables too";
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    if table.family.parents.iter().filter_map(|id| catalog.by_id(*id)).any(|parent| parent.position(name).is_some()) {
+        return Err(SqlError::new(
+            SqlState::INVALID_TABLE_DEFINITION,
+            "cannot drop generation expression from inherited column",
+        ));
+    }
+    for member in catalog.descendants(table.id) {
+        let mut new = foreign_key::next(member);
+        new.columns[member.place_of(name)?].generated = None;
+        pending.put(Arc::new(new));
+    }
+    Ok(None)
+}
+
+/// Returns the table and, unless `only`, all its partitions.
+fn with_partitions(pending: &PendingDdl, table: &Table, only: bool) -> Vec<Table> {
+    let count = if only || table.family.partitioned_by.is_none() { 1 } else { usize::MAX };
+    pending.catalog.descendants(table.id).into_iter().take(count).cloned().collect()
+}
+
+/// Runs ALTER CONSTRAINT: changes whether a foreign key is deferrable, on the table and on its partitions.
+pub(crate) fn set_deferral(pending: &mut PendingDdl, table: &Table, name: &str, deferral: Deferral) -> SqlResult<()> {
+    let refused = |state, why: &str| {
+        Err(SqlError::new(state, format!("constraint \"{name}\" of relation \"{}\" {why}", table.name)))
+    };
+    let key = match table.foreign_keys.iter().find(|key| key.name == name) {
+        Some(key) if pending.catalog.inherited_key(table, key).is_none() => key,
+        Some(key) => return Err(foreign_key::not_alterable((table, name), pending.catalog.declared_key(table, key))),
+        None if table.has_constraint(name) => {
+            return refused(SqlState::WRONG_OBJECT_TYPE, "is not a foreign key constraint");
+        }
+        None => return refused(SqlState::UNDEFINED_OBJECT, "does not exist"),
+    };
+    for member in with_partitions(pending, table, false) {
+        let mut new = foreign_key::next(&member);
+        let own = new
+            .foreign_keys
+            .iter_mut()
+            .filter(|own| own.is_like((&member, table), key))
+            .min_by_key(|own| own.name != name);
+        own.into_iter().for_each(|own| own.deferral = deferral);
+        pending.put(Arc::new(new));
+    }
+    Ok(())
+}
+
+/// Runs ALTER TABLE … ENABLE TRIGGER or DISABLE TRIGGER.
+pub(crate) fn switch_triggers(
+    pending: &mut PendingDdl,
+    table: &Table,
+    (which, verb): (&TriggerSelection, &str),
+    only: bool,
+) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    let is_named = |trigger: &&Object| !matches!(which, TriggerSelection::Named(name) if *name != trigger.name);
+    let triggers = |table: u32| {
+        catalog
+            .users_of(table)
+            .filter(move |object| {
+                object.kind == ObjectKind::Trigger && object.rule_of.or(object.tables.first().copied()) == Some(table)
+            })
+            .filter(is_named)
+    };
+    let mut above = std::iter::successors(catalog.partitioned(table.id), |table| catalog.partitioned(table.id));
+    if above.any(|above| triggers(above.id).next().is_some()) {
+        return Err(SqlError::unsupported("ENABLE or DISABLE of a partitioned table's trigger for one partition"));
+    }
+    if let (TriggerSelection::Named(name), None) = (which, triggers(table.id).next()) {
+        let message = format!("trigger \"{name}\" for table \"{}\" does not exist", table.name);
+        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+    }
+    for trigger in triggers(table.id) {
+        let target = format!("{}{}.{}", if only { "ONLY " } else { "" }, quoted(&table.schema), quoted(&table.name));
+        let mut new = (**trigger).clone();
+        // A trigger is stored as the SQL statements that define it. Replace its earlier ENABLE or DISABLE statement
+        // with the new one.
+        new.statements
+            .retain(|statement| !statement.starts_with(if only { "ALTER TABLE ONLY " } else { "ALTER TABLE " }));
+        new.statements.push(format!("ALTER TABLE {target} {verb} TRIGGER {}", quoted(&trigger.name)));
+        new.version += 1;
+        pending.put_object(Arc::new(new));
+    }
+    let has_keys =
+        |member: &&Table| *which == TriggerSelection::All && (member.is_linked() || member.family.keys_disabled);
+    for member in with_partitions(pending, table, only).iter().filter(has_keys) {
+        if !catalog.is_superuser() {
+            return Err(denied(format!(
+                "permission denied: the foreign keys of \"{}\" are system triggers",
+                member.name
+            )));
+        }
+        let mut new = foreign_key::next(member);
+        new.family.keys_disabled = verb == "DISABLE";
+        pending.put(Arc::new(new));
+    }
+    Ok(())
+}
+
+/// Runs ENABLE or DISABLE RULE. `state` is the rule's new `ev_enabled`. Fails with 42704 for an unknown rule.
+pub(crate) fn switch_rule(pending: &mut PendingDdl, table: &Table, name: &str, state: char) -> SqlResult<()> {
+    let is_it = |own: &&Object| own.kind == ObjectKind::Rule && own.rule_of == Some(table.id) && own.name == name;
+    let Some(rule) = pending.catalog.users_of(table.id).find(is_it).map(|rule| rule.id) else {
+        let message = format!("rule \"{name}\" for relation \"{}\" does not exist", table.name);
+        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+    };
+    let mut new = foreign_key::next(table);
+    new.annotate(catalog::annotation::AnnotationKind::RuleState, rule, (state != 'O').then(|| state.to_string()));
+    pending.put(Arc::new(new));
+    Ok(())
+}

@@ -1,0 +1,684 @@
+//! Runs one subcommand of ALTER TABLE on one table. [`super::alter_table`] orders the subcommands and recurses to child
+//! tables.
+//!
+//! | change | stored rows |
+//! | --- | --- |
+//! | ADD COLUMN | unchanged, as the descriptor supplies the default; rewritten if the default is volatile |
+//! | DROP COLUMN, SET and DROP DEFAULT, RENAME | unchanged |
+//! | SET NOT NULL | scanned for NULLs |
+//! | TYPE | unchanged if both types have the same encoding, otherwise rewritten |
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, Entity, SequenceDescriptor, Table, TableDescriptor,
+    access::{Securable, roles},
+    annotation::AnnotationKind,
+    dependency,
+    descriptor::MAX_COLUMNS,
+    error::{SqlError, SqlResult, SqlState},
+    name::{RelationName, quoted},
+    role::protection::Protection,
+    store,
+    types::{ColumnType, Datum, PgType},
+};
+use gateway::Gateway;
+use pg::{
+    ObjectKind,
+    ddl::{AlterAction, ColumnAction, ColumnDefinition, SequenceOptions, TypeName},
+};
+use table::{
+    codec::table::{alone, value_of},
+    expression::Expression,
+};
+
+use super::{
+    action, collation,
+    column::{self, DefaultSequence},
+    create_table, default, hint,
+    rewrite::{Rewrite, Source, rewrite},
+};
+use crate::{
+    PendingDdl,
+    access::owner,
+    constraint::{self, DdlTransaction, foreign_key, validate},
+    drop::Request,
+    object,
+    partition::{self, DdlScope},
+    type_name,
+};
+
+/// The context of an ALTER TABLE statement, shared by its subcommands.
+pub struct AlterScope<'a> {
+    /// The gateway that runs the statement.
+    pub gateway: &'a Arc<Gateway>,
+    /// The statement's transaction.
+    pub transaction: &'a DdlTransaction<'a>,
+    /// The session settings used to parse the constants of partition bounds.
+    pub facts: &'a pg::SessionSnapshot,
+    /// Whether the statement says ONLY, so that it does not recurse to child tables.
+    pub only: bool,
+    /// The changes of column types whose rows are still to be converted.
+    pub(crate) conversions: super::conversion::Conversions,
+}
+
+impl AlterScope<'_> {
+    /// Applies one subcommand to a table and updates the objects that depend on it. Returns notices for the client.
+    pub async fn change(
+        &self,
+        pending: &mut PendingDdl,
+        table: &Table,
+        operation: &AlterAction,
+    ) -> SqlResult<Vec<SqlError>> {
+        use pg::ddl::AlterAction as A;
+        let (&AlterScope { gateway, transaction, facts, only, .. }, catalog) = (self, Arc::clone(&pending.catalog));
+        let (place, mut notices) = (DdlScope { gateway, transaction, facts }, Vec::new());
+        match operation {
+            A::DropColumn { .. } | A::DropConstraint { .. } => {
+                notices =
+                    Box::pin(crate::drop::run(gateway, pending, dropped_by(table, operation)?, transaction)).await?
+            }
+            A::AddConstraint { constraint, not_valid } => {
+                constraint::add(gateway, pending, table, constraint, (*not_valid, transaction)).await?
+            }
+            A::ValidateConstraint(name) => constraint::validate(gateway, pending, table, (name, transaction)).await?,
+            A::AlterConstraint(name, deferral) => action::set_deferral(pending, table, name, *deferral)?,
+            A::AddColumn { column, .. } => self.add_column(pending, table, column).await?,
+            A::AlterColumn(name, action) => notices.extend(self.alter_column(pending, table, name, action).await?),
+            A::RenameColumn { old, new } => rename_column(pending, table, old, new.clone())?,
+            A::RenameConstraint { old, new } => rename_constraint(pending, table, old, new.clone())?,
+            A::Rename(name) => rename_relation(pending, table, &table.name, name)?,
+            A::SetSchema(schema) => move_table(pending, table, schema)?,
+            A::RowSecurity(is_on) => {
+                let mut new = foreign_key::next(table);
+                new.family.row_security = *is_on;
+                pending.put(Arc::new(new))
+            }
+            A::ForceRowSecurity(is_on) => force_row_security(pending, table, *is_on),
+            A::Owner(to) => {
+                notices.extend(owner::alter(pending, &Securable::table(table), roles::resolve(&catalog, to)?)?)
+            }
+            A::Attach(other, bound) => {
+                Box::pin(partition::attach(place, pending, (table, catalog.relation(other)?), bound)).await?
+            }
+            A::AttachIndex(_) => return Err(SqlError::internal("an index is attached to a table")),
+            A::Detach { partition, mode } => {
+                crate::partition::check_partitioned(table)?;
+                Box::pin(crate::partition::detach::run(place, pending, (table, catalog.relation(partition)?), *mode))
+                    .await?
+            }
+            A::Inherit(parent) => partition::inherit(place, pending, table, catalog.relation(parent)?).await?,
+            A::NoInherit(parent) => partition::disinherit(pending, table, catalog.relation(parent)?)?,
+            A::OfType(of) => super::typed_table::set_type(pending, table, of.as_ref())?,
+            A::SwitchRule(name, state) => action::switch_rule(pending, table, name, *state)?,
+            A::SwitchTriggers(which, verb) => action::switch_triggers(pending, table, (which, verb), only)?,
+            A::Hint(said) => set_hint(pending, table, said)?,
+        }
+        if matches!(
+            operation,
+            A::AddColumn { .. }
+                | A::AlterColumn(..)
+                | A::AddConstraint { .. }
+                | A::Rename(_)
+                | A::RenameColumn { .. }
+                | A::RenameConstraint { .. }
+        ) {
+            object::follow(pending, table)?;
+        }
+        if matches!(operation, A::AddColumn { .. }) {
+            Box::pin(crate::object::stored_type::follow_table(place, pending, &catalog, table.id)).await?;
+        }
+        Ok(notices)
+    }
+
+    /// Adds a column whose name is not taken. The column's constraints are added by separate subcommands.
+    async fn add_column(
+        &self,
+        pending: &mut PendingDdl,
+        table: &Table,
+        definition: &ColumnDefinition,
+    ) -> SqlResult<()> {
+        let (column, draws) = column::read(definition, table.next_column_id, &pending.catalog)?;
+        super::row_type::check_not_recursive(table, column.column_type, &pending.catalog)?;
+        let has_domain = pending.catalog.has_domain(column.column_type.pg_type.oid());
+        if draws.is_some() || column.generated.is_some() || column.default.is_some() || has_domain {
+            super::row_type::check_unused(table, &pending.catalog)?;
+        }
+        if table.columns.len() >= MAX_COLUMNS {
+            let message = format!("tables can have at most {MAX_COLUMNS} columns");
+            return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
+        }
+        let mut new = foreign_key::next(table);
+        new.next_column_id += 1;
+        new.columns.push(column);
+        column::annotate(&pending.catalog, &mut new, table.columns.len(), definition)?;
+        self.fill_column(pending, table, new, draws).await
+    }
+
+    /// Completes ADD COLUMN: gives the existing rows the default of the new column, which is the last one in `new`.
+    /// Then puts the descriptor `new` into `pending`.
+    async fn fill_column(
+        &self,
+        pending: &mut PendingDdl,
+        table: &Table,
+        mut new: TableDescriptor,
+        draws: Option<DefaultSequence>,
+    ) -> SqlResult<()> {
+        let at = new.columns.len() - 1;
+        if draws.is_none() {
+            default::bind(pending, &mut new, at)?;
+        }
+        if let Some(text) = new.columns[at].generated.clone() {
+            return self.fill_generated(pending, table, new, &text).await;
+        }
+        let source = match draws {
+            Some(draws) => {
+                let is_named = matches!(draws, DefaultSequence::Named(_));
+                let id = self.draw(pending, &mut new, at, draws).await?;
+                let sequence = pending.catalog.sequence(id).cloned();
+                if is_named && let Some(sequence) = &sequence {
+                    pending.catalog.check_sequence(sequence, catalog::access::SequenceUse::Next(&[]))?;
+                }
+                sequence.map(Source::Drawn)
+            }
+            None => None,
+        };
+        let source = match (source, new.columns[at].default.clone()) {
+            (Some(source), _) => Some(source),
+            // The column has no default of its own, but its type is a domain, which may have a default and constraints.
+            (None, None) if pending.catalog.has_domain(new.columns[at].column_type.pg_type.oid()) => {
+                let parts = pending.catalog.parts_of_type(new.columns[at].column_type.pg_type.oid());
+                if parts.iter().filter_map(|id| pending.catalog.object(*id)).any(|part| !part.tables.is_empty()) {
+                    return Err(SqlError::unsupported("ADD COLUMN of a domain whose default is drawn from a sequence"));
+                }
+                let default = Expression::default("DEFAULT", &new.columns[at], &new.family.callable)?;
+                let has_constraints = pg::types::has_constraints(new.columns[at].column_type.pg_type.oid());
+                self.fill_with(&mut new, default, has_constraints)?
+            }
+            (None, None) => None,
+            (None, Some(text)) => {
+                let callable = new.family.callable.clone().with_late_sequences(&text, &pending.catalog);
+                let default = Expression::default(&text, &new.columns[at], &callable)?;
+                self.fill_with(&mut new, default, false)?
+            }
+        };
+        let Some(source) = source else {
+            if !new.columns[at].nullable && new.columns[at].missing.is_none() {
+                let reader = self.transaction.reader(self.gateway, &[table]).await?;
+                validate::no_rows(&reader, &new, at).await?;
+            }
+            pending.put(Arc::new(new));
+            return Ok(());
+        };
+        let sources = (0..at).map(Source::Column).chain([source]).collect();
+        let change = Rewrite { new, sources, checks: Vec::new() };
+        rewrite(self.gateway, pending, table, change, self.transaction).await
+    }
+
+    /// Returns the source of the last column of `new` if its default must be evaluated for each existing row: with
+    /// `per_row`, or if it is volatile. Otherwise evaluates it once, for all of them.
+    fn fill_with(&self, new: &mut TableDescriptor, default: Expression, per_row: bool) -> SqlResult<Option<Source>> {
+        if per_row || default.is_volatile() {
+            return Ok(Some(Source::Computed(Arc::new(default))));
+        }
+        let at = new.columns.len() - 1;
+        set_missing(new, at, &default.eval(&[], &self.transaction.evaluator)?);
+        Ok(None)
+    }
+
+    /// Adds a generated column, the last column of `new`. Rewrites the table to compute its value for the existing
+    /// rows.
+    async fn fill_generated(
+        &self,
+        pending: &mut PendingDdl,
+        table: &Table,
+        new: TableDescriptor,
+        text: &str,
+    ) -> SqlResult<()> {
+        let at = new.columns.len() - 1;
+        let computed = create_table::generation(text, &pending.catalog.saying(table, text), &new.columns[at])?;
+        let sources = (0..at).map(Source::Column).chain([Source::Computed(Arc::new(computed))]);
+        let sources = sources.collect();
+        let change = Rewrite { new, sources, checks: Vec::new() };
+        rewrite(self.gateway, pending, table, change, self.transaction).await
+    }
+
+    /// Makes a column take its default from a sequence, creating the sequence if necessary. Returns the sequence's id.
+    async fn draw(
+        &self,
+        pending: &mut PendingDdl,
+        table: &mut TableDescriptor,
+        at: usize,
+        draws: DefaultSequence,
+    ) -> SqlResult<u32> {
+        let sequence = match draws {
+            DefaultSequence::Named(name) => create_table::named_sequence(&pending.catalog, &name)?,
+            DefaultSequence::New(options) => {
+                let id = self.gateway.new_ids(1).await?;
+                let sequence = create_table::owned_sequence(&pending.catalog, table, at, &options, id, &[])?;
+                if table.columns[at].identity.is_none() {
+                    table.columns[at].default = Some(format!("nextval('{}'::regclass)", quoted(&sequence.name)));
+                }
+                pending.create_sequence(Arc::new(sequence));
+                id
+            }
+        };
+        table.columns[at].sequence = Some(sequence);
+        Ok(sequence)
+    }
+
+    async fn alter_column(
+        &self,
+        pending: &mut PendingDdl,
+        table: &Table,
+        name: &str,
+        operation: &ColumnAction,
+    ) -> SqlResult<Option<SqlError>> {
+        let at = table.place_of(name)?;
+        let mut new = foreign_key::next(table);
+        let column = &mut new.columns[at];
+        check_has_default(table, column, operation)?;
+        match operation {
+            ColumnAction::SetNotNull if !column.nullable => return Ok(None),
+            ColumnAction::SetNotNull => {
+                let reader = self.transaction.reader(self.gateway, &[table]).await?;
+                self.transaction.guard.run(validate::not_null(&reader, table, at)).await?;
+                column.nullable = false;
+            }
+            ColumnAction::DropNotNull => {
+                if table.primary_key.is_some() && table.key.contains(&at) {
+                    let message = format!("column \"{name}\" is in a primary key");
+                    return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
+                }
+                if column.identity.is_some() {
+                    return Err(is_identity(table, name));
+                }
+                if hint::is_in_replica_identity(table, name) {
+                    let message = format!("column \"{name}\" is in index used as replica identity");
+                    return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
+                }
+                column.nullable = true;
+            }
+            ColumnAction::DropDefault => {
+                (column.default, column.sequence) = (None, None);
+            }
+            ColumnAction::SetDefault(value) => {
+                if let Some(draws) = column::set_default(column, value) {
+                    self.draw(pending, &mut new, at, draws).await?;
+                }
+                default::bind(pending, &mut new, at)?;
+            }
+            ColumnAction::SetType { type_name, collation, using } => {
+                let using = using.as_ref().map(|using| using.text.as_str());
+                self.set_type(pending, table, at, (type_name, collation.as_ref(), using)).await?;
+                new = foreign_key::next(pending.catalog.by_id(table.id).unwrap_or(table));
+            }
+            ColumnAction::SetIdentity(options) => {
+                return action::set_identity(self.gateway, pending, (table, at), options).await.map(|()| None);
+            }
+            ColumnAction::DropIdentity { if_exists } => return action::drop_identity(pending, table, at, *if_exists),
+            ColumnAction::DropExpression { if_exists } => {
+                return action::drop_expression(pending, table, name, (*if_exists, self.only));
+            }
+            ColumnAction::AddIdentity(identity) => {
+                column::check_identity_type(column.column_type)?;
+                if column.nullable || column.identity.is_some() || column.default.is_some() {
+                    return Err(not_for_identity(table, column));
+                }
+                let draws = column::set_identity(column, identity)?;
+                self.draw(pending, &mut new, at, draws).await?;
+            }
+        }
+        pending.put(Arc::new(new));
+        Ok(None)
+    }
+
+    async fn set_type(
+        &self,
+        pending: &mut PendingDdl,
+        table: &Table,
+        at: usize,
+        (data_type, collate, using): (&TypeName, Option<&catalog::name::RelationName>, Option<&str>),
+    ) -> SqlResult<()> {
+        let (from, to) = (table.columns[at].column_type, type_name::resolve(data_type, &pending.catalog)?);
+        column::storable(&table.columns[at].name, to)?;
+        super::row_type::check_not_recursive(table, to, &pending.catalog)?;
+        super::row_type::check_unused(table, &pending.catalog)?;
+        check_unused(&pending.catalog, table, at)?;
+        let column = &table.columns[at];
+        if column.generated.is_some() && using.is_some() {
+            return Err(SqlError::new(
+                SqlState("42611"),
+                "cannot specify USING when altering type of generated column",
+            )
+            .with_detail(format!("Column \"{}\" is a generated column.", column.name)));
+        }
+        let mut new = foreign_key::next(table);
+        new.annotate(AnnotationKind::TypeChange, column.id, Some(new.version.to_string()));
+        if from == to && using.is_none() && collate.is_none() && table.declared_collation(column).is_none() {
+            pending.put(Arc::new(new));
+            return Ok(());
+        }
+        if let Some(drawn) = column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id)).cloned() {
+            column::check_identity_type(to)?;
+            let options = SequenceOptions { type_name: Some(type_name::of(to)), ..SequenceOptions::default() };
+            crate::object::sequence::set_options(self.gateway, pending, &drawn, &options).await?;
+        }
+        if from.pg_type != to.pg_type {
+            crate::expressions::keep_constants(&pending.catalog, &mut new, at, to.pg_type.oid())?;
+        }
+        new.columns[at].column_type = to;
+        collation::set(&pending.catalog, &mut new, at, collate)?;
+        new.annotate(AnnotationKind::Storage, column.id, None);
+        new.annotate(AnnotationKind::Compression, column.id, None);
+        let indexed = table.key.contains(&at)
+            || table.indexes.iter().any(|index| index.columns.iter().any(|column| column.at == at));
+        if indexed {
+            column::indexable(&new.columns[at])?;
+        }
+        let converted = conversion(pending, (&self.conversions.original(table), &mut new), at, using)?;
+        crate::expressions::follow_type(pending, &mut new, at)?;
+        new.checks.iter().try_for_each(|known| Expression::check(&known.expr, &new).map(drop))?;
+        let keeps_rows = using.is_none()
+            && !indexed
+            && !is_computed_from(table, &new, at)
+            && column.missing.is_none()
+            && keeps_values(from, to);
+        if let Some(stored) = new.columns[at].missing.take()
+            && using.is_none()
+            && super::rewrite_reason::keeps_bytes(from, to, true)
+        {
+            let mut row = vec![Datum::Null; table.columns.len()];
+            row[at] = value_of(&stored, from)?;
+            set_missing(&mut new, at, &converted.eval(&row, &self.transaction.evaluator)?);
+        }
+        let source = match using.is_none() && is_binary_coercible(from, to) {
+            true => Source::Column(at),
+            false => Source::Computed(Arc::new(converted)),
+        };
+        self.conversions.add(table, at, source, !keeps_rows);
+        pending.put(Arc::new(new));
+        Ok(())
+    }
+}
+
+/// Sets the value that the column at position `at` has in the rows that are already stored.
+fn set_missing(table: &mut TableDescriptor, at: usize, value: &Datum) {
+    table.columns[at].missing = (!value.is_null()).then(|| alone(&table.columns[at], value));
+}
+
+fn set_hint(pending: &mut PendingDdl, table: &Table, said: &pg::ddl::Hint) -> SqlResult<()> {
+    let mut new = foreign_key::next(table);
+    hint::alter(&mut new, &table.name, said)?;
+    pending.put(Arc::new(new));
+    let pg::ddl::Hint::Unlogged(unlogged) = said else { return Ok(()) };
+    foreign_key::check_logging(&pending.catalog, table, *unlogged)?;
+    crate::object::sequence::follow_persistence(pending, table.id)
+}
+
+/// Compiles the expression that converts the column at position `at` to its type in `new`, and converts the column's
+/// default there. Fails with 42804 if there is no assignment cast for either.
+fn conversion(
+    pending: &PendingDdl,
+    (table, new): (&Table, &mut TableDescriptor),
+    at: usize,
+    using: Option<&str>,
+) -> SqlResult<Expression> {
+    let (column, to) = (&table.columns[at], new.columns[at].column_type);
+    let text = using.map_or_else(|| quoted(&column.name), ToString::to_string);
+    let text = pending.bind(table, new.columns[at].assignment(), &text)?;
+    let saying = pending.catalog.saying(table, &text);
+    let converted = Expression::assigned(&text, &saying, &new.columns[at]).map_err(|error| match using {
+        _ if error.sqlstate != SqlState::DATATYPE_MISMATCH => error,
+        None => cannot_cast("column", column, to),
+        Some(_) => cannot_cast("result of USING clause for column", column, to)
+            .with_hint("You might need to add an explicit cast."),
+    })?;
+    if column.sequence.is_some() && Expression::default("0::int8", &new.columns[at], &table.family.callable).is_err() {
+        return Err(cannot_cast("default for column", column, to));
+    }
+    // A default that no built-in cast converts may still have a user-defined one.
+    if let Some(text) = &new.columns[at].default
+        && new.columns[at].sequence.is_none()
+        && syntax::scalar::default::compile(text, &new.columns[at], &table.family.callable).is_err()
+    {
+        default::bind(pending, new, at).map_err(|_| cannot_cast("default for column", column, to))?;
+    }
+    Ok(converted)
+}
+
+/// Returns true if a change of the column at position `at` calls for evaluating expressions over it again: those of
+/// indexes always, and those of checks if the collation changes.
+fn is_computed_from(old: &TableDescriptor, new: &TableDescriptor, at: usize) -> bool {
+    let [before, after] =
+        [old, new].map(|table| (table.declared_collation(&table.columns[at]), table.columns[at].collator));
+    let checks = old.checks.iter().filter(|_| before != after).map(|check| &check.expr);
+    let keys =
+        old.expression_indexes.iter().flat_map(|index| index.keys.iter().map(|key| &key.expr).chain(&index.predicate));
+    keys.chain(checks).any(|text| old.read_by(text).contains(&at))
+}
+
+/// Returns the drop request for DROP COLUMN or DROP CONSTRAINT, and an empty one for other subcommands. Fails with
+/// 42703 or 42704 for an unknown name.
+pub fn dropped_by(table: &Table, operation: &AlterAction) -> SqlResult<Request> {
+    let (found, if_exists, cascade) = match operation {
+        AlterAction::DropColumn { name, if_exists, cascade } => {
+            (table.place_of(name).map(|at| table.column_address(at)), if_exists, cascade)
+        }
+        AlterAction::DropConstraint { name, if_exists, cascade } => {
+            (table.constraint_address(name).ok_or_else(|| constraint::unknown(table, name)), if_exists, cascade)
+        }
+        _ => return Ok(Request::default()),
+    };
+    let mut request = Request { cascade: *cascade, ..Request::default() };
+    request.add(found.map(|address| vec![address]), *if_exists).map(|()| request)
+}
+
+/// Fails with 0A000 if a generated column or another object uses the column: as in PostgreSQL, its type cannot change.
+fn check_unused(catalog: &CatalogSnapshot, table: &Table, at: usize) -> SqlResult<()> {
+    let column = &table.columns[at].name;
+    for row in dependency::on(catalog, table.column_address(at)) {
+        let depends = || format!("{} depends on column \"{column}\"", catalog.described(row.dependent));
+        let (by, detail) = match catalog.entity(row.dependent) {
+            Some(Entity::Default(_, other)) if other != at => {
+                let generated = &table.columns[other].name;
+                ("by a generated column", format!("Column \"{column}\" is used by generated column \"{generated}\"."))
+            }
+            Some(Entity::Policy(..)) => ("in a policy definition", depends()),
+            Some(Entity::Object(user)) if user.kind == ObjectKind::Statistics => continue,
+            Some(Entity::Object(user)) if user.kind == ObjectKind::Trigger => ("in a trigger definition", depends()),
+            Some(Entity::Object(user)) if user.kind == ObjectKind::Function => {
+                ("by a function or procedure", depends())
+            }
+            Some(Entity::Object(user)) if user.kind == ObjectKind::PublishedTable => {
+                ("by a publication WHERE clause", depends())
+            }
+            Some(Entity::Object(_)) => ("by a view or rule", depends()),
+            _ => continue,
+        };
+        let message = format!("cannot alter type of a column used {by}");
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_detail(detail));
+    }
+    Ok(())
+}
+
+/// Fails with 42601 for SET DEFAULT or DROP DEFAULT of an identity column or a generated column.
+fn check_has_default(table: &TableDescriptor, column: &ColumnDescriptor, action: &ColumnAction) -> SqlResult<()> {
+    let name = &column.name;
+    let (error, instead) = match (column.identity, &column.generated) {
+        (Some(_), _) => (is_identity(table, name), "IDENTITY"),
+        (_, Some(_)) => {
+            let message = format!("column \"{name}\" of relation \"{}\" is a generated column", table.name);
+            (SqlError::syntax(message), "EXPRESSION")
+        }
+        (None, None) => return Ok(()),
+    };
+    match action {
+        ColumnAction::SetDefault(_) => Err(error),
+        ColumnAction::DropDefault => {
+            Err(error.with_hint(format!("Use ALTER TABLE ... ALTER COLUMN ... DROP {instead} instead.")))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn is_identity(table: &TableDescriptor, column: &str) -> SqlError {
+    SqlError::syntax(format!("column \"{column}\" of relation \"{}\" is an identity column", table.name))
+}
+
+/// Returns error 55000 with the reason why the column cannot become an identity column.
+fn not_for_identity(table: &TableDescriptor, column: &ColumnDescriptor) -> SqlError {
+    let (name, relation) = (&column.name, &table.name);
+    let message = match (column.identity.is_some(), column.default.is_some()) {
+        (true, _) => format!("column \"{name}\" of relation \"{relation}\" is already an identity column"),
+        (_, true) => format!("column \"{name}\" of relation \"{relation}\" already has a default value"),
+        _ => format!(
+            "column \"{name}\" of relation \"{relation}\" must be declared NOT NULL before identity can be added"
+        ),
+    };
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
+
+fn cannot_cast(what: &str, column: &ColumnDescriptor, to: ColumnType) -> SqlError {
+    let name = to.pg_type.sql_name();
+    let message = format!("{what} \"{}\" cannot be cast automatically to type {name}", column.name);
+    let error = SqlError::new(SqlState::DATATYPE_MISMATCH, message);
+    match what {
+        "column" => error.with_hint(format!("You might need to specify \"USING {}::{name}\".", quoted(&column.name))),
+        _ => error,
+    }
+}
+
+/// Returns whether every stored value of type `from` is also a valid stored value of type `to`.
+fn keeps_values(from: ColumnType, to: ColumnType) -> bool {
+    let is_text = |column_type: ColumnType| matches!(column_type.pg_type, PgType::Text | PgType::Varchar);
+    let width = |pg_type: PgType| [PgType::Int2, PgType::Int4, PgType::Int8].iter().position(|known| *known == pg_type);
+    match (width(from.pg_type), width(to.pg_type)) {
+        (Some(from), Some(to)) => return from <= to,
+        (None, None) => {}
+        _ => return false,
+    }
+    if is_text(from) && is_text(to) {
+        return to.max_characters().is_none_or(|most| from.max_characters().is_some_and(|now| now <= most));
+    }
+    match (from.precision_scale(), to.precision_scale()) {
+        (Some((now, scale)), Some((then, other))) => scale == other && now <= then,
+        (Some(_), None) => from.pg_type == to.pg_type && to.type_mod == catalog::types::NO_TYPE_MOD,
+        _ => false,
+    }
+}
+
+/// Returns whether values of type `from` are valid values of type `to` both as stored and in memory. PostgreSQL does
+/// not rewrite a table for such a type change.
+fn is_binary_coercible(from: ColumnType, to: ColumnType) -> bool {
+    keeps_values(from, to) && !from.pg_type.is_integer() && from.is_opaque() == to.is_opaque()
+}
+
+/// After the columns of `parent` have moved, updates their positions in the foreign keys that reference it. `kept[i]`
+/// is the old position of the column that is now at position `i`.
+pub(crate) fn moved_columns(pending: &mut PendingDdl, parent: &Table, kept: &[usize]) {
+    for child in parent.family.referrers.iter().filter(|child| **child != parent.id) {
+        let Some(table) = pending.catalog.by_id(*child) else { continue };
+        let mut new = foreign_key::next(table);
+        let keys = new.foreign_keys.iter_mut().filter(|key| key.parent == parent.id);
+        for at in keys.flat_map(|key| &mut key.referenced) {
+            *at = kept.iter().position(|known| known == at).unwrap_or_default();
+        }
+        pending.put(Arc::new(new));
+    }
+}
+
+fn rename_column(pending: &mut PendingDdl, table: &Table, old: &str, name: String) -> SqlResult<()> {
+    let at = table.place_of(old).map_err(|error| error.with_message(format!("column \"{old}\" does not exist")))?;
+    if table.position(&name).is_some() {
+        let message = format!("column \"{name}\" of relation \"{}\" already exists", table.name);
+        return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
+    }
+    column::check_name(&name)?;
+    let mut new = foreign_key::next(table);
+    super::materialized::rename_column(pending, table, [old, &name]);
+    for index in catalog::indexes::of(table) {
+        if index.columns.iter().any(|column| column.number == table.columns[at].id) {
+            let names = index.attribute_names(table).join(catalog::annotation::NAME_SEPARATOR);
+            new.annotate(AnnotationKind::IndexColumnNames, index.part(), Some(names));
+        }
+    }
+    new.columns[at].name = name;
+    pending.put(Arc::new(new));
+    Ok(())
+}
+
+fn rename_constraint(pending: &mut PendingDdl, table: &Table, old: &str, name: String) -> SqlResult<()> {
+    if table.has_constraint(&name) {
+        let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
+        return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
+    }
+    let mut new = foreign_key::next(table);
+    let checks = new.checks.iter_mut().map(|check| &mut check.name);
+    let keys = new.foreign_keys.iter_mut().map(|key| &mut key.name);
+    let indexes = new.indexes.iter_mut().filter(|index| index.constraint).map(|index| &mut index.name);
+    let exclusions = new.expression_indexes.iter_mut().filter(|index| index.exclusion.is_some());
+    let indexes = indexes.chain(exclusions.map(|index| &mut index.name));
+    let found = checks.chain(keys).chain(indexes).chain(&mut new.primary_key).find(|known| *known == old);
+    let found = found.ok_or_else(|| {
+        let message = format!("constraint \"{old}\" for table \"{}\" does not exist", table.name);
+        SqlError::new(SqlState::UNDEFINED_OBJECT, message)
+    })?;
+    *found = name;
+    pending.put(Arc::new(new));
+    Ok(())
+}
+
+/// Runs RENAME TO for a table or for one of its indexes. Fails with 42P07 if the new name is taken.
+pub fn rename_relation(pending: &mut PendingDdl, table: &Table, old: &str, name: &str) -> SqlResult<()> {
+    if pending.catalog.has_relation(&table.schema, name) {
+        return Err(store::duplicate_relation(name));
+    }
+    let mut new = foreign_key::next(table);
+    let indexes = new
+        .indexes
+        .iter_mut()
+        .map(|index| &mut index.name)
+        .chain(new.expression_indexes.iter_mut().map(|index| &mut index.name));
+    indexes
+        .chain(&mut new.primary_key)
+        .chain([&mut new.name])
+        .filter(|known| *known == old)
+        .for_each(|known| name.clone_into(known));
+    pending.put(Arc::new(new));
+    Ok(())
+}
+
+/// Runs ALTER TABLE … SET SCHEMA. The sequences owned by the table's columns move too. Fails with 3F000 for an unknown
+/// schema, and 42P07 if a name is taken there.
+pub fn move_table(pending: &mut PendingDdl, table: &Table, schema: &str) -> SqlResult<()> {
+    let name = |name: &str| RelationName { schema: Some(schema.to_owned()), name: name.to_owned() };
+    let schema = pending.catalog.creation_schema(&name(&table.name), false)?;
+    if schema == table.schema {
+        return Ok(());
+    }
+    let sequences =
+        pending.catalog.sequences().filter(|sequence| sequence.owner.is_some_and(|of| of.table == table.id));
+    let sequences: Vec<_> = sequences.cloned().collect();
+    let indexes =
+        table.indexes.iter().map(|index| &index.name).chain(table.expression_indexes.iter().map(|index| &index.name));
+    let names = indexes.chain([&table.name]).chain(&table.primary_key).chain(sequences.iter().map(|one| &one.name));
+    for name in names {
+        if pending.catalog.has_relation(&schema, name) {
+            let message = format!("relation \"{name}\" already exists in schema \"{schema}\"");
+            return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
+        }
+    }
+    for old in sequences {
+        let new = SequenceDescriptor { schema: schema.clone(), version: old.version + 1, ..(*old).clone() };
+        crate::object::sequence::put(pending, &old, new)?;
+    }
+    let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(table));
+    pending.put(Arc::new(TableDescriptor { schema, ..foreign_key::next(&table) }));
+    object::follow(pending, &table)
+}
+
+fn force_row_security(pending: &mut PendingDdl, table: &Table, binds_owner: bool) {
+    let object = Securable::table(table);
+    pending.protect(&object, Protection { binds_owner, ..Protection::clone(&pending.catalog.protection(&object)) });
+}

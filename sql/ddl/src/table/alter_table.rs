@@ -1,0 +1,370 @@
+//! ALTER TABLE as a whole: resolves the relation, orders the subcommands and recurses to child tables.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use catalog::{
+    CatalogSnapshot, Table,
+    access::{Class, Securable, denied},
+    error::{Severity, SqlError, SqlResult, SqlState},
+};
+use pg::ddl::{AlterAction, AlterTable, ColumnAction, Constraint, Hint};
+
+use super::{
+    alter::{self, AlterScope},
+    conversion::Conversions,
+    hint,
+};
+use crate::{
+    PendingDdl,
+    constraint::foreign_key,
+    object::sequence,
+    partition::{self, DdlScope, inheritance},
+};
+
+/// The phases of an ALTER TABLE, in execution order, as in PostgreSQL 15. Each subcommand belongs to one phase.
+/// Subcommands of the same phase run in the order in which they were written.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Pass {
+    Drop,
+    AlterType,
+    /// DROP COLUMN, postponed until after ALTER COLUMN TYPE because a USING clause still needs to read the column.
+    LateDrop,
+    AddColumn,
+    /// ADD CONSTRAINT. This phase only requeues each constraint into a later phase, where it runs after the constraints
+    /// of new columns.
+    AddConstraint,
+    NotNull,
+    UsingIndex,
+    AddIndex,
+    OtherConstraint,
+    Misc,
+}
+
+impl Pass {
+    /// Returns the pass in which a subcommand runs. `converted` are the positions of the columns that USING reads.
+    fn of(action: &AlterAction, table: &Table, converted: &[usize]) -> Self {
+        match action {
+            AlterAction::DropColumn { name, .. } if table.position(name).is_some_and(|at| converted.contains(&at)) => {
+                Pass::LateDrop
+            }
+            AlterAction::DropColumn { .. } | AlterAction::DropConstraint { .. } => Pass::Drop,
+            AlterAction::AddColumn { .. } => Pass::AddColumn,
+            AlterAction::AddConstraint { .. } => Pass::AddConstraint,
+            AlterAction::AlterColumn(_, action) => match action {
+                ColumnAction::DropDefault
+                | ColumnAction::DropNotNull
+                | ColumnAction::DropIdentity { .. }
+                | ColumnAction::DropExpression { .. } => Pass::Drop,
+                ColumnAction::SetType { .. } => Pass::AlterType,
+                ColumnAction::SetNotNull => Pass::NotNull,
+                ColumnAction::SetDefault(_) | ColumnAction::AddIdentity(_) => Pass::OtherConstraint,
+                ColumnAction::SetIdentity(_) => Pass::Misc,
+            },
+            _ => Pass::Misc,
+        }
+    }
+
+    fn of_constraint(constraint: &Constraint) -> Self {
+        match constraint {
+            Constraint::Key(key) if key.using_index.is_some() => Pass::UsingIndex,
+            Constraint::Key(_) | Constraint::Exclusion(_) => Pass::AddIndex,
+            Constraint::Check(_) | Constraint::ForeignKey(_) => Pass::OtherConstraint,
+        }
+    }
+}
+
+/// Returns the table that an ALTER statement changes: the named table, or the table of the named index.
+pub fn table<'a>(catalog: &'a CatalogSnapshot, alter: &AlterTable) -> Option<&'a Table> {
+    let Securable { class, schema, name, .. } = catalog.securable_relation(&alter.name.pair()).ok()?;
+    match class {
+        Class::Index => catalog.table_of_index(schema.as_deref(), &name),
+        _ => catalog.resolve(schema.as_deref(), &name).ok(),
+    }
+}
+
+/// Returns whether this ALTER TABLE names a view and acts as ALTER VIEW. [`crate::object::define`] runs such a
+/// statement.
+pub fn is_of_view(catalog: &CatalogSnapshot, alter: &AlterTable) -> bool {
+    let is_view = |found: Securable| found.class == Class::View && !found.is_builtin();
+    alter.class == Class::Table
+        && alter
+            .actions
+            .iter()
+            .all(|action| applies_to(action, Class::View) && !matches!(action, AlterAction::Owner(_)))
+        && catalog.securable_relation(&alter.name.pair()).is_ok_and(is_view)
+}
+
+/// Returns whether PostgreSQL accepts the subcommand for a relation of this class.
+fn applies_to(action: &AlterAction, class: Class) -> bool {
+    match action {
+        AlterAction::Hint(
+            Hint::ColumnParameters(..) | Hint::Storage(..) | Hint::Cluster(_) | Hint::ReplicaIdentity(..),
+        ) => class != Class::Index,
+        AlterAction::Rename(_) | AlterAction::Owner(_) | AlterAction::Hint(_) => true,
+        AlterAction::SetSchema(_) => class != Class::Index,
+        AlterAction::RenameColumn { .. } => class != Class::Sequence,
+        AlterAction::AttachIndex(_) => class == Class::Index,
+        AlterAction::AlterColumn(_, ColumnAction::SetDefault(_) | ColumnAction::DropDefault) => {
+            matches!(class, Class::Table | Class::View)
+        }
+        _ => class == Class::Table,
+    }
+}
+
+/// Fails with 42809 if the statement or a subcommand does not apply to this kind of relation, and with 42501 for a
+/// system catalog.
+fn check_class(alter: &AlterTable, found: &Securable) -> SqlResult<()> {
+    let name = &found.name;
+    if found.is_builtin() {
+        return Err(denied(format!("permission denied: \"{name}\" is a system catalog")));
+    }
+    let takes_any =
+        matches!((alter.class, &alter.actions[..]), (Class::Table, _) | (Class::Index, [AlterAction::Rename(_)]));
+    if alter.class != found.class && !takes_any {
+        let article = if alter.class == Class::Index { "an" } else { "a" };
+        return Err(SqlError::new(
+            SqlState::WRONG_OBJECT_TYPE,
+            format!("\"{name}\" is not {article} {}", alter.class.noun()),
+        ));
+    }
+    let Some(action) = alter.actions.iter().find(|action| !applies_to(action, found.class)) else { return Ok(()) };
+    let message = format!("ALTER action {} cannot be performed on relation \"{name}\"", action.words());
+    let plural = if found.class == Class::Index { "es" } else { "s" };
+    Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
+        .with_detail(format!("This operation is not supported for {}{plural}.", found.class.noun())))
+}
+
+/// Runs ALTER TABLE, adding its changes to the uncommitted catalog `pending`. Returns notices for the client.
+pub async fn run(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterTable) -> SqlResult<Vec<SqlError>> {
+    let found = match pending.catalog.securable_relation(&alter.name.pair()) {
+        Err(error) if alter.if_exists && error.sqlstate == SqlState::UNDEFINED_TABLE => {
+            let message = format!("relation \"{}\" does not exist, skipping", alter.name.name);
+            return Ok(vec![SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)]);
+        }
+        found => found?,
+    };
+    check_class(alter, &found)?;
+    match table(&pending.catalog, alter).filter(|_| found.class != Class::Index).cloned() {
+        Some(table) => run_on(place, pending, (&table, alter.only), &alter.actions).await,
+        None => alter
+            .actions
+            .iter()
+            .try_for_each(|action| change_other(pending, alter, &found, action))
+            .map(|()| Vec::new()),
+    }
+}
+
+/// Runs an ALTER TABLE subcommand on an index or a sequence.
+fn change_other(
+    pending: &mut PendingDdl,
+    alter: &AlterTable,
+    found: &Securable,
+    action: &AlterAction,
+) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    match (action, table(&catalog, alter), catalog.resolve_sequence(found.schema.as_deref(), &found.name)) {
+        (AlterAction::Rename(name), Some(table), _) => alter::rename_relation(pending, table, &found.name, name)
+            .and_then(|()| crate::object::follow(pending, table)),
+        (AlterAction::AttachIndex(other), ..) => crate::partition::partition_index::attach(pending, &alter.name, other),
+        (AlterAction::Hint(said), Some(table), _) => {
+            let mut new = foreign_key::next(table);
+            hint::alter(&mut new, &found.name, said).map(|()| pending.put(Arc::new(new)))
+        }
+        (AlterAction::Rename(name), _, Ok(old)) => sequence::rename(pending, old, name),
+        (AlterAction::SetSchema(schema), _, Ok(old)) => sequence::move_to(pending, old, schema),
+        (AlterAction::Hint(Hint::Unlogged(unlogged)), _, Ok(old)) => {
+            sequence::set_unlogged(pending, old, Some(*unlogged))
+        }
+        _ => Err(SqlError::unsupported(format!(
+            "{} … {} of {} \"{}\"",
+            alter.class.alter_tag(),
+            action.words(),
+            found.class.noun(),
+            found.name
+        ))),
+    }
+}
+
+/// Runs subcommands on a table, and unless `only` on its descendants. Returns notices for the client.
+pub(crate) async fn run_on(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    (table, only): (&Table, bool),
+    actions: &[AlterAction],
+) -> SqlResult<Vec<SqlError>> {
+    let DdlScope { gateway, transaction, facts } = place;
+    let altering = &AlterScope { gateway, transaction, facts, only, conversions: Conversions::default() };
+    let actions = &without_superseded(&pending.catalog, table, actions)?;
+    let (before, converted) = (Arc::clone(&pending.catalog), read_by_using(table, actions));
+    let (mut passes, mut notices) = (BTreeMap::<Pass, VecDeque<AlterAction>>::new(), Vec::new());
+    for action in actions {
+        passes.entry(Pass::of(action, table, &converted)).or_default().push_back(action.clone());
+    }
+    while let Some((pass, action)) = passes.iter_mut().find_map(|(pass, queue)| Some((*pass, queue.pop_front()?))) {
+        let table = Arc::clone(pending.catalog.by_id(table.id).unwrap_or(table));
+        crate::partition::detach::check_alterable(&pending.catalog, &table, &action)?;
+        check_target(&pending.catalog, &table, &action)?;
+        crate::partition::partition_constraint::check_alterable(&pending.catalog, &table, &action)?;
+        if altering.only && matches!(action, AlterAction::RenameColumn { .. }) {
+            inheritance::check_only(&pending.catalog, &table, &action)?;
+        }
+        inheritance::check(&pending.catalog, &table, &action)?;
+        super::typed_table::check_alterable(&pending.catalog, &table, &action)?;
+        if let Some(notice) = skipped_column(&table, &action)? {
+            notices.push(notice);
+            continue;
+        }
+        let not_valid = matches!(action, AlterAction::AddConstraint { not_valid: true, .. });
+        for constraint in action.constraints().iter().filter(|_| pass <= Pass::AddConstraint) {
+            let later = AlterAction::AddConstraint { constraint: constraint.clone(), not_valid };
+            passes.entry(Pass::of_constraint(constraint)).or_default().push_back(later);
+        }
+        if pass != Pass::AddConstraint {
+            notices.extend(change_with_children(altering, pending, &table, &action).await?);
+        }
+        if pass == Pass::AlterType && passes[&pass].is_empty() {
+            Box::pin(altering.conversions.run(gateway, pending, transaction)).await?;
+            Box::pin(crate::index::index_renewal::run(place, pending, table.id, actions)).await?;
+        }
+    }
+    for action in actions {
+        if let AlterAction::AlterColumn(name, ColumnAction::SetType { .. }) = action {
+            foreign_key::check_retyped((altering.gateway, altering.transaction), &pending.catalog, table.id, name)
+                .await?;
+        }
+    }
+    hide_missing_values(place, pending, &before, (table, only), actions);
+    Ok(notices)
+}
+
+/// Ends `atthasmissing` in the tables that PostgreSQL rewrites for these subcommands, which found the catalog `before`.
+fn hide_missing_values(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    before: &CatalogSnapshot,
+    (table, only): (&Table, bool),
+    actions: &[AlterAction],
+) {
+    let catalog = Arc::clone(&pending.catalog);
+    let mut members = catalog.descendants(table.id);
+    members.retain(|member| member.shows_missing_values());
+    if members.is_empty() {
+        return;
+    }
+    let zone = &place.transaction.settings.time_zone;
+    let rewritten = super::rewrite_reason::of(before, (table, only), actions, place.facts, zone);
+    for member in members.into_iter().filter(|own| rewritten.iter().any(|(oid, _)| *oid == own.address().oid)) {
+        let mut new = foreign_key::next(member);
+        new.hide_missing_values();
+        pending.put(Arc::new(new));
+    }
+}
+
+/// Fails with 0A000 for a subcommand that names a system column or an internal trigger.
+fn check_target(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) -> SqlResult<()> {
+    let (verb, name) = match action {
+        AlterAction::DropColumn { name, .. } => ("drop", name),
+        AlterAction::AlterColumn(name, _) => ("alter", name),
+        AlterAction::RenameColumn { old, .. } => ("rename", old),
+        AlterAction::SwitchTriggers(pg::ddl::TriggerSelection::Named(name), _)
+            if system::relations::internal_triggers::of(catalog, table).iter().any(|own| own.name() == *name) =>
+        {
+            return Err(SqlError::unsupported("ENABLE or DISABLE of one internal trigger")
+                .with_hint("DISABLE TRIGGER ALL turns off all foreign keys of the table."));
+        }
+        _ => return Ok(()),
+    };
+    match super::column::is_system(name) {
+        true => Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot {verb} system column \"{name}\""))),
+        false => Ok(()),
+    }
+}
+
+/// If ADD COLUMN names an existing column, returns the notice for IF NOT EXISTS, or fails with 42701 without it.
+fn skipped_column(table: &Table, action: &AlterAction) -> SqlResult<Option<SqlError>> {
+    let AlterAction::AddColumn { column, if_not_exists, .. } = action else { return Ok(None) };
+    let message = format!("column \"{}\" of relation \"{}\" already exists", column.name, table.name);
+    match (table.visible().any(|(_, known)| known.name == column.name), if_not_exists) {
+        (false, _) => Ok(None),
+        (true, true) => {
+            Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_COLUMN, format!("{message}, skipping"))))
+        }
+        (true, false) => Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message)),
+    }
+}
+
+async fn change_with_children(
+    altering: &AlterScope<'_>,
+    pending: &mut PendingDdl,
+    table: &Table,
+    action: &AlterAction,
+) -> SqlResult<Vec<SqlError>> {
+    if let Some(notice) = inheritance::merge_local(pending, table, action)? {
+        return Ok(vec![notice]);
+    }
+    if altering.only {
+        inheritance::check_only(&pending.catalog, table, action)?;
+        inheritance::leave_to_children(pending, table, action);
+    } else {
+        inheritance::check_descendants(&pending.catalog, table, action)?;
+    }
+    let before = Arc::clone(&pending.catalog);
+    let mut notices = Box::pin(altering.change(pending, table, action)).await?;
+    if !table.family.has_others_rows() || !action.recurses() {
+        return Ok(notices);
+    }
+    if matches!(action, AlterAction::AddConstraint { constraint: Constraint::Key(_), .. }) {
+        let place = DdlScope { gateway: altering.gateway, transaction: altering.transaction, facts: altering.facts };
+        crate::partition::partition_index::extend(place, pending, table, altering.only).await?;
+    }
+    let members: Vec<u32> = pending.catalog.descendants(table.id).iter().map(|member| member.id).collect();
+    let below = if altering.only { Vec::new() } else { Vec::from_iter(members.iter().skip(1).copied()) };
+    for heir in below {
+        let (now, heir) = (pending.catalog.by_id(table.id).cloned(), pending.catalog.by_id(heir).cloned());
+        let (Some(now), Some(heir)) = (now, heir) else { continue };
+        crate::partition::inherited_constraints::check_added(&pending.catalog, &heir, (table, &now))?;
+        notices.extend(inheritance::merge(pending, (&*before, &members[..]), action, &heir));
+        if let Some(action) = inheritance::followed(&pending.catalog, action, (table, &now), &heir)? {
+            notices.extend(Box::pin(altering.change(pending, &heir, &action)).await?);
+        }
+    }
+    partition::check_keys(pending, table.id).map(|()| notices)
+}
+
+/// Returns `actions` with only the last ALTER COLUMN TYPE of each column. Earlier ones have no effect, because every
+/// conversion starts from the old row. Fails with 0A000 if an earlier one names a type other than the current.
+fn without_superseded(
+    catalog: &CatalogSnapshot,
+    table: &Table,
+    actions: &[AlterAction],
+) -> SqlResult<Vec<AlterAction>> {
+    let mut kept = Vec::with_capacity(actions.len());
+    for (at, action) in actions.iter().enumerate() {
+        if let AlterAction::AlterColumn(name, ColumnAction::SetType { type_name, .. }) = action
+            && let Some(column) = table.position(name)
+            && actions[at + 1..].iter().any(
+                |later| matches!(later, AlterAction::AlterColumn(other, ColumnAction::SetType { .. }) if other == name),
+            )
+        {
+            if crate::type_name::resolve(type_name, catalog)? != table.columns[column].column_type {
+                let message = format!("cannot alter type of column \"{name}\" twice");
+                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
+        } else {
+            kept.push(action.clone());
+        }
+    }
+    Ok(kept)
+}
+
+/// Returns the positions of the columns that the USING clauses of ALTER COLUMN TYPE read.
+fn read_by_using(table: &Table, actions: &[AlterAction]) -> Vec<usize> {
+    let read = |action: &AlterAction| match action {
+        AlterAction::AlterColumn(_, ColumnAction::SetType { using: Some(using), .. }) => table.read_by(&using.text),
+        _ => Vec::new(),
+    };
+    actions.iter().flat_map(read).collect()
+}

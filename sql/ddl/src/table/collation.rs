@@ -1,0 +1,197 @@
+//! The collations of a table's columns, and the limits on what a table can do with them (PostgreSQL manual, 24.2).
+//! Pure logic, without I/O.
+
+use std::{iter, sync::Arc};
+
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, TableDescriptor, analyzer_catalog,
+    annotation::AnnotationKind,
+    descriptor::IndexEntryKind,
+    error::{SqlError, SqlResult, SqlState},
+    name::{PG_CATALOG, RelationName},
+    types::{ColumnType, PgType},
+};
+use pg::{
+    AnalyzerCatalog, ObjectKind,
+    collation::{Collation, DEFAULT, predefined},
+    oids::object_of,
+};
+use table::expression::Expression;
+
+/// Returns an analyser catalog with all types and collations.
+fn names(catalog: &CatalogSnapshot) -> SqlResult<AnalyzerCatalog> {
+    catalog.callable(iter::empty()).names()
+}
+
+/// Returns the collation of a column with this type and COLLATE clause, or `None` if the type has no collations. Fails
+/// with 42704 for an unknown collation, and with 42804 for a clause on such a type.
+fn resolve(catalog: &CatalogSnapshot, of: ColumnType, clause: Option<&RelationName>) -> SqlResult<Option<Collation>> {
+    let parts = clause.map(|name| Vec::from_iter(name.schema.iter().chain([&name.name]).cloned()));
+    let schemas = catalog.searched().lookup_order();
+    Ok(names(catalog)?.collation_for_column(of.pg_type.oid(), parts.as_deref(), &schemas)?)
+}
+
+/// Sets the collation of the column at position `at`, from its type and its COLLATE clause. Fails with 42704 for an
+/// unknown collation, and with 42804 for a clause on a type without collations.
+pub fn set(
+    catalog: &CatalogSnapshot,
+    table: &mut TableDescriptor,
+    at: usize,
+    clause: Option<&RelationName>,
+) -> SqlResult<()> {
+    let (id, of) = (table.columns[at].id, table.columns[at].column_type);
+    let is_built_in = object_of(of.pg_type.oid()).is_none();
+    let is_bytewise = clause.is_none() && is_built_in && catalog.default_collation().collator.is_none();
+    let found = if is_bytewise { None } else { resolve(catalog, of, clause)? };
+    let is_implied = |own: &Collation| {
+        let of_type = resolve(catalog, of, None).ok().flatten();
+        of_type == Some(*own) && (is_built_in || own.oid == DEFAULT)
+    };
+    table.annotate(AnnotationKind::Collation, id, found.filter(|own| !is_implied(own)).map(|own| own.oid.to_string()));
+    let column = &mut table.columns[at];
+    column.collator = found.and_then(|own| own.collator).filter(|_| of.has_collated_keys());
+    column.has_legacy_keys &= column.collator.is_none();
+    Ok(())
+}
+
+/// Fails with 42P21 unless two definitions of a column of type `of` mean the same collation. `what` names the column.
+pub fn check_same(
+    catalog: &CatalogSnapshot,
+    of: ColumnType,
+    clauses: [Option<&RelationName>; 2],
+    what: &str,
+) -> SqlResult<()> {
+    let oid = |clause| resolve(catalog, of, clause).map(|found| found.map_or(DEFAULT, |own| own.oid));
+    if clauses == [None, None] || oid(clauses[0])? == oid(clauses[1])? {
+        return Ok(());
+    }
+    let [one, other] = [oid(clauses[0])?, oid(clauses[1])?].map(|oid| name_of(catalog, oid).name);
+    Err(SqlError::new(SqlState("42P21"), format!("{what} has a collation conflict"))
+        .with_detail(format!("\"{one}\" versus \"{other}\"")))
+}
+
+/// Returns the qualified name of the collation with this oid.
+pub fn name_of(catalog: &CatalogSnapshot, oid: u32) -> RelationName {
+    let known = predefined().iter().find(|own| own.oid == oid).map_or("default", |own| &own.name);
+    match object_of(oid).and_then(|id| catalog.object(id)) {
+        Some(object) => RelationName::qualified(&object.schema, &object.name),
+        None => RelationName::qualified(PG_CATALOG, known),
+    }
+}
+
+/// Returns the COLLATE clause that gives a copy of a column its collation, or `None` if it needs none.
+pub fn of_column(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    column: &ColumnDescriptor,
+) -> Option<RelationName> {
+    table.declared_collation(column).map(|oid| name_of(catalog, oid))
+}
+
+/// Returns the COLLATE clause for each column of a table that stores the result of `query`. The list may be shorter
+/// than the result. Fails with 42P22 for a column with conflicting collations.
+pub fn of_result(
+    catalog: &CatalogSnapshot,
+    (query, types): (&str, &[PgType]),
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<Vec<Option<RelationName>>> {
+    let declared = Vec::from_iter(types.iter().map(|own| if *own == PgType::Unknown { 0 } else { own.oid() }));
+    let (parsed, names) = (crate::object::parsed(query)?, analyzer_catalog::of(query, catalog)?);
+    // Statements such as SHOW have a result, but are not queries.
+    let Ok(statement) = pg::Statement::new(&parsed, Arc::clone(&names), &declared, true, facts) else {
+        return Ok(Vec::new());
+    };
+    let mut clauses = Vec::new();
+    for (at, column) in statement.columns().iter().enumerate() {
+        if statement.has_collation_conflict(at) {
+            let (name, of) = (&column.name, pg::types::shown(column.oid));
+            let message = format!("no collation was derived for column \"{name}\" with collatable type {of}");
+            return Err(SqlError::new(SqlState("42P22"), message)
+                .with_hint("Use the COLLATE clause to set the collation explicitly."));
+        }
+        let of_type = names.type_collation(column.oid);
+        let own = statement.collation(at).filter(|own| of_type.is_some_and(|of_type| of_type != *own));
+        clauses.push(own.map(|own| name_of(catalog, own.oid)));
+    }
+    Ok(clauses)
+}
+
+/// Fails with 0A000 if a table's indexes or partitions would not follow the collations of their columns, and
+/// with 42P22 for an index key with conflicting collations.
+pub fn check(catalog: &CatalogSnapshot, table: &TableDescriptor) -> SqlResult<()> {
+    let may_order = catalog.default_collation().collator.is_some() || table.uses_collations();
+    if may_order && table.family.partitioned_by.is_some() {
+        analyzer_catalog::of_table(table, catalog)?.bound_collators(table.id)?;
+    }
+    if table.columns.iter().filter(|column| table.declared_collation(column).is_some()).count() > 1 {
+        for key in table.expression_indexes.iter().flat_map(|index| &index.keys) {
+            if Expression::computed(&key.expr, table).is_ok_and(|key| key.has_collation_conflict()) {
+                let message = "could not determine which collation to use for index expression";
+                return Err(SqlError::new(SqlState("42P22"), message)
+                    .with_hint("Use the COLLATE clause to set the collation explicitly."));
+            }
+        }
+    }
+    // Only user-defined collations can be nondeterministic.
+    if catalog.of_kind(ObjectKind::Collation).next().is_none() {
+        return Ok(());
+    }
+    ColumnCollations { names: analyzer_catalog::of_table(table, catalog)? }.check_indexes(table)
+}
+
+/// Looks up the collations of columns.
+struct ColumnCollations {
+    names: Arc<AnalyzerCatalog>,
+}
+
+/// Fails with 0A000 for an operator class that compares bytes, as the classes for patterns do.
+fn check_class(class: Option<&str>) -> SqlResult<()> {
+    let Some(class) = class.filter(|class| class.ends_with("_pattern_ops")) else { return Ok(()) };
+    let message = format!("nondeterministic collations are not supported for operator class \"{class}\"");
+    Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+}
+
+/// Fails with 0A000 if a unique key of this type cannot be stored under a nondeterministic collation.
+fn check_unique(of: ColumnType) -> SqlResult<()> {
+    let what = || format!("a unique index on type {} with a nondeterministic collation", of.sql_name());
+    if of.has_collated_keys() { Ok(()) } else { Err(SqlError::unsupported(what())) }
+}
+
+impl ColumnCollations {
+    /// Returns true if the column at position `at` can have equal values with different texts.
+    fn merges_texts(&self, table: &TableDescriptor, at: usize) -> bool {
+        let column = &table.columns[at];
+        let collator = match table.declared_collation(column) {
+            Some(oid) => self.names.collation(oid).and_then(|own| own.collator),
+            None => self.names.type_collator(column.column_type.pg_type.oid()),
+        };
+        collator.is_some_and(|own| !own.is_deterministic())
+    }
+
+    fn check_indexes(&self, table: &TableDescriptor) -> SqlResult<()> {
+        let is_merging = |at: &usize| self.merges_texts(table, *at);
+        let unique = table.indexes.iter().filter(|index| index.unique).flat_map(|index| &index.columns);
+        for at in unique.map(|key| key.at).chain(table.key.iter().copied()).filter(is_merging) {
+            check_unique(table.columns[at].column_type)?;
+        }
+        for index in &table.indexes {
+            let keys = index.columns.iter().zip(table.annotations(AnnotationKind::OperatorClasses, index.id));
+            keys.filter(|(key, _)| is_merging(&key.at)).try_for_each(|(_, class)| check_class(Some(class)))?;
+        }
+        for index in &table.expression_indexes {
+            for (key, clauses) in index.keys.iter().zip(index.clauses().keys) {
+                let key = Expression::computed(&key.expr, table)?;
+                if key.collator().is_none_or(|own| own.is_deterministic()) {
+                    continue;
+                }
+                check_class(clauses.class.as_ref().map(|class| class.name.as_str()))?;
+                if !matches!(index.entries, IndexEntryKind::None | IndexEntryKind::Values | IndexEntryKind::ClassTerms)
+                {
+                    return Err(SqlError::unsupported("such an index on a key with a nondeterministic collation"));
+                }
+                index.unique.then(|| check_unique(key.gives())).transpose()?;
+            }
+        }
+        Ok(())
+    }
+}

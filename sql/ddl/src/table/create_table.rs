@@ -1,0 +1,388 @@
+//! Runs CREATE TABLE: builds the table's descriptor with its keys, constraints and sequences.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, SequenceDescriptor, TableDescriptor,
+    annotation::{AnnotationKind, WHOLE},
+    descriptor::{MAX_COLUMNS, ROW_ID_COLUMN},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    foreign_key::Deferral,
+    name::quoted,
+    oids,
+    relationships::OnCommit,
+    sequence::Owner,
+    store,
+    types::PgType,
+};
+use gateway::Gateway;
+use pg::ddl::{CheckClause, CommitAction, Constraint, CreateTable, ForeignKeyClause, KeyClause, SequenceOptions};
+use table::expression::Expression;
+
+use super::column::{self, DefaultSequence};
+use crate::{
+    PendingDdl,
+    constraint::{check, foreign_key},
+    index::{self, UniqueClause},
+};
+
+/// An optional NOTICE message for the client.
+pub type Notice = Option<SqlError>;
+
+/// Runs CREATE TABLE: adds the table, with its sequences and indexes, to the uncommitted schema changes `pending`.
+pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &CreateTable) -> SqlResult<Notice> {
+    let name = &create.name;
+    let schema = pending.catalog.creation_schema(name, create.temporary)?;
+    if pending.catalog.has_relation(&schema, &name.name) {
+        let duplicate = store::duplicate_relation(&name.name);
+        if !create.if_not_exists {
+            return Err(duplicate);
+        }
+        let message = format!("{}, skipping", duplicate.message);
+        return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
+    }
+    let mut design = describe(create, (schema, name.name.clone()), &pending.catalog)?;
+    design.table.family.on_commit = match create.on_commit {
+        Some(_) if !design.table.is_temporary() => {
+            return Err(SqlError::new(
+                SqlState::INVALID_TABLE_DEFINITION,
+                "ON COMMIT can only be used on temporary tables",
+            ));
+        }
+        Some(CommitAction::DeleteRows) => OnCommit::DeleteRows,
+        Some(CommitAction::Drop) => OnCommit::Drop,
+        Some(CommitAction::PreserveRows) | None => OnCommit::PreserveRows,
+    };
+    if create.unlogged && design.table.is_temporary() {
+        let message = "only temporary relations may be created in temporary schemas";
+        return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
+    }
+    design.table.annotate(AnnotationKind::Unlogged, WHOLE, create.unlogged.then(String::new));
+    super::typed_table::annotate(&mut design.table, create.of_type.as_ref(), &pending.catalog)?;
+    for (at, definition) in create.columns.iter().enumerate() {
+        column::annotate(&pending.catalog, &mut design.table, at, definition)?;
+    }
+    super::hint::set_parameters(&mut design.table, WHOLE, &create.parameters)?;
+    let usual = format!("{}_pkey", design.table.name);
+    if design.table.primary_key.as_ref() == Some(&usual) {
+        // Pick a free name: `<table>_pkey` may be too long, or still belong to a table that was renamed.
+        let free = pending.catalog.free_name(&design.table.schema, [&design.table.name, ""], "pkey", &[]);
+        design.table.primary_key = Some(free);
+    }
+    let references = std::mem::take(&mut design.references);
+    let mut table = made(gateway, pending, design, references.len()).await?;
+    add_references(&pending.catalog, &mut table, &references)?;
+    foreign_key::link(pending, &table);
+    pending.create(Arc::new(table));
+    Ok(None)
+}
+
+/// Fails with 0A000 if a statement has given a temporary relation the name of a system relation. PostgreSQL would find
+/// the temporary one first.
+pub fn check_temporary_names(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResult<()> {
+    let views = pending.changes.put_objects.iter().filter(|object| object.kind == pg::ObjectKind::View);
+    let mut names = (pending.tables_since(before).map(|table| (&table.schema, &table.name)))
+        .chain(pending.changes.put_sequences.iter().map(|sequence| (&sequence.schema, &sequence.name)))
+        .chain(views.map(|view| (&view.schema, &view.name)));
+    let hides = |(schema, name): (&String, &String)| {
+        schema.starts_with(catalog::descriptor::TEMPORARY) && pg::relations::named("pg_catalog", name).is_some()
+    };
+    match names.any(hides) {
+        true => Err(SqlError::unsupported("a temporary relation with the name of a system relation")),
+        false => Ok(()),
+    }
+}
+
+/// Adds the foreign keys of a new table, numbering them after the highest id that the table and its parts use.
+fn add_references(
+    catalog: &CatalogSnapshot,
+    table: &mut TableDescriptor,
+    references: &[ForeignKeyClause],
+) -> SqlResult<()> {
+    let used = table.checks.iter().map(|check| check.id).chain(table.indexes.iter().map(|index| index.id));
+    let drawn = table.columns.iter().filter_map(|column| column.sequence);
+    let mut id = used.chain(drawn).chain([table.id]).max().unwrap_or(table.id);
+    for said in references {
+        id += 1;
+        let key = foreign_key::described(catalog, table, said, id, &[])?;
+        if key.parent == table.id {
+            table.family.referrers = vec![table.id];
+        }
+        table.foreign_keys.push(key);
+    }
+    Ok(())
+}
+
+/// Assigns ids to a new table and its sequences, indexes and checks, and returns its descriptor. Adds the sequences to
+/// `pending`. `more` is the number of extra ids to reserve for the foreign keys that the caller will add.
+async fn made(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    design: TableDefinition,
+    more: usize,
+) -> SqlResult<TableDescriptor> {
+    let catalog = &Arc::clone(&pending.catalog);
+    let TableDefinition { mut table, draws, uniques, checks, .. } = design;
+    let mut names = vec![table.name.clone()];
+    names.extend(table.primary_key.clone());
+    if let Some(taken) = names[1..].iter().find(|name| catalog.has_relation(&table.schema, name)) {
+        return Err(store::duplicate_relation(taken));
+    }
+    let mut id = gateway.new_ids(1 + (draws.len() + uniques.len() + checks.len() + more) as u32).await?;
+    table.id = id;
+    table.storage_id = id;
+    for (at, draws) in draws {
+        let sequence = match draws {
+            DefaultSequence::Named(name) => named_sequence(catalog, &name)?,
+            DefaultSequence::New(options) => {
+                id += 1;
+                let sequence = owned_sequence(catalog, &table, at, &options, id, &names)?;
+                names.push(sequence.name.clone());
+                if table.columns[at].identity.is_none() {
+                    table.columns[at].default = Some(format!("nextval('{}'::regclass)", quoted(&sequence.name)));
+                }
+                pending.create_sequence(Arc::new(sequence));
+                id
+            }
+        };
+        table.columns[at].sequence = Some(sequence);
+    }
+    (0..table.columns.len()).try_for_each(|at| super::default::bind(pending, &mut table, at))?;
+    for unique in uniques {
+        id += 1;
+        table.annotate_list(AnnotationKind::Parameters, id, &unique.hints);
+        let index = index::unique_index(catalog, &table, unique, id, &names)?;
+        names.push(index.name.clone());
+        table.indexes.push(index);
+    }
+    for said in checks {
+        id += 1;
+        let check = check::described(pending, &table, said, id, &names[1..])?;
+        names.push(check.name.clone());
+        table.checks.push(check);
+    }
+    table.checks.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(table)
+}
+
+pub(crate) fn named_sequence(catalog: &CatalogSnapshot, name: &str) -> SqlResult<u32> {
+    match oids::split_name(name).as_slice() {
+        [name] => catalog.resolve_sequence(None, name).map(|sequence| sequence.id),
+        [schema, name] => {
+            let sequence = catalog.resolve_sequence(Some(schema), name)?;
+            catalog.check_schema_usage(&catalog::access::Securable::sequence(sequence)).map(|()| sequence.id)
+        }
+        _ => Err(SqlError::new(SqlState::INVALID_NAME, "invalid name syntax")),
+    }
+}
+
+/// Builds the descriptor of the sequence for the serial or identity column at position `at`.
+pub(crate) fn owned_sequence(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    at: usize,
+    options: &SequenceOptions,
+    id: u32,
+    taken: &[String],
+) -> SqlResult<SequenceDescriptor> {
+    let column = &table.columns[at];
+    let mut sequence = crate::object::sequence::described(options, column.column_type.pg_type, catalog)?;
+    sequence.schema.clone_from(&table.schema);
+    sequence.name = match options.name.clone() {
+        None => catalog.free_name(&table.schema, [&table.name, &column.name], "seq", taken),
+        Some(said) if said.schema.as_ref().is_some_and(|schema| *schema != table.schema) => {
+            let message = "sequence must be in same schema as table it is linked to";
+            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        Some(said) if taken.contains(&said.name) || catalog.has_relation(&table.schema, &said.name) => {
+            return Err(store::duplicate_relation(&said.name));
+        }
+        Some(said) => said.name,
+    };
+    (sequence.id, sequence.value_id) = (id, id);
+    sequence.owner = Some(Owner { table: table.id, column: column.id });
+    Ok(sequence)
+}
+
+/// Builds a table's descriptor without assigning ids, so that CREATE TABLE … SPLIT can validate its split points first.
+/// Fails with 0A000 for OF, LIKE, INHERITS or partitioning.
+pub fn described(create: &CreateTable, catalog: &CatalogSnapshot) -> SqlResult<TableDescriptor> {
+    if !create.likes.is_empty()
+        || !create.parents.is_empty()
+        || create.partition_key.is_some()
+        || create.of_type.is_some()
+    {
+        return Err(SqlError::unsupported("CREATE TABLE … SPLIT with OF, LIKE, INHERITS or partitions"));
+    }
+    let name = (catalog.creation_schema(&create.name, create.temporary)?, create.name.name.clone());
+    describe(create, name, catalog).map(|design| design.table)
+}
+
+/// A new table, and the sequences, indexes and constraints to create with it.
+struct TableDefinition {
+    table: TableDescriptor,
+    /// The columns whose default comes from a sequence, as (position, sequence).
+    draws: Vec<(usize, DefaultSequence)>,
+    uniques: Vec<UniqueClause>,
+    checks: Vec<CheckClause>,
+    references: Vec<ForeignKeyClause>,
+}
+
+/// Fails with 54011 for too many columns.
+pub fn check_width(create: &CreateTable) -> SqlResult<()> {
+    match create.columns.len() < MAX_COLUMNS {
+        true => Ok(()),
+        false => {
+            Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, format!("tables can have at most {MAX_COLUMNS} columns")))
+        }
+    }
+}
+
+fn describe(
+    create: &CreateTable,
+    (schema, name): (String, String),
+    catalog: &CatalogSnapshot,
+) -> SqlResult<TableDefinition> {
+    check_width(create)?;
+    let mut columns: Vec<ColumnDescriptor> = Vec::with_capacity(create.columns.len() + 1);
+    let mut key: Option<Key> = None;
+    let (mut draws, mut uniques, mut checks) = (Vec::new(), Vec::new(), Vec::new());
+    let mut references = Vec::new();
+    for definition in &create.columns {
+        let at = columns.len();
+        let (column, drawn) = column::read(definition, at as u32 + 1, catalog)?;
+        if columns.iter().any(|known| known.name == column.name) {
+            return Err(SqlError::new(
+                SqlState::DUPLICATE_COLUMN,
+                format!("column \"{}\" specified more than once", column.name),
+            ));
+        }
+        columns.push(column);
+        draws.extend(drawn.map(|drawn| (at, drawn)));
+    }
+    for constraint in &create.constraints {
+        match constraint {
+            Constraint::Key(primary) if primary.primary => set_key(&mut key, &name, read_key(primary, &columns)?)?,
+            Constraint::Key(unique) => uniques.push(index::read_unique(unique, &columns)?),
+            Constraint::ForeignKey(key) => references.push(key.clone()),
+            Constraint::Check(check) => checks.push(check.clone()),
+            // An exclusion constraint is added once the table exists, like the indexes that a partition inherits.
+            Constraint::Exclusion(_) => {}
+        }
+    }
+    let mut uniques = without_repeats(&mut key, uniques);
+    let of_rows = key.as_ref().filter(|key| key.deferral == Deferral::Never);
+    let (hash_shards, hints) = of_rows.map(|key| (key.hash_shards, key.hints.clone())).unwrap_or_default();
+    let included = Vec::from_iter(of_rows.iter().flat_map(|key| &key.included).map(|at| columns[*at].id));
+    let (primary_key, key, beside) = keyed_by(key, &name, &mut columns);
+    uniques.splice(0..0, beside);
+    let mut table = TableDescriptor { schema, primary_key, hash_shards, ..TableDescriptor::new(0, name, columns, key) };
+    super::hint::of_primary_key(&mut table, &included, &hints);
+    Ok(TableDefinition { table, draws, uniques, checks, references })
+}
+
+/// Removes each UNIQUE constraint that duplicates the primary key or an earlier UNIQUE. If the remaining constraint has
+/// no name, it takes the name of the removed one.
+fn without_repeats(key: &mut Option<Key>, said: Vec<UniqueClause>) -> Vec<UniqueClause> {
+    let mut kept: Vec<UniqueClause> = Vec::new();
+    for unique in said {
+        if !unique.included.is_empty() {
+            kept.push(unique);
+            continue;
+        }
+        let own = (&unique.columns, unique.deferral, unique.nulls_distinct);
+        let of_key = key.as_mut().filter(|key| key.included.is_empty() && (&key.columns, key.deferral, true) == own);
+        let of_key = of_key.map(|key| &mut key.name);
+        let earlier = kept.iter_mut().find(|known| (&known.columns, known.deferral, known.nulls_distinct) == own);
+        match of_key.or(earlier.map(|known| &mut known.name)) {
+            Some(name) => *name = name.take().or(unique.name),
+            None => kept.push(unique),
+        }
+    }
+    kept
+}
+
+/// Compiles the expression of a generated column. Fails with 42P17 if it is volatile.
+pub fn generation(text: &str, table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<Expression> {
+    let computed = Expression::assigned(text, table, column)?;
+    match computed.is_volatile() {
+        true => Err(SqlError::new(SqlState("42P17"), "generation expression is not immutable")),
+        false => Ok(computed),
+    }
+}
+
+/// A PRIMARY KEY clause with its columns resolved.
+pub struct Key {
+    /// The constraint's name, if one was given.
+    pub name: Option<String>,
+    /// Positions of the key's columns.
+    pub columns: Vec<usize>,
+    /// Whether and how the constraint is deferrable.
+    pub deferral: Deferral,
+    /// The number of hash shards of the primary key; 0 if it is not sharded.
+    pub hash_shards: u8,
+    /// Positions of the columns of INCLUDE. They change nothing, because the whole row is stored under the key.
+    pub included: Vec<usize>,
+    /// The other storage parameters of the key's index, as `name=value`.
+    pub hints: Vec<String>,
+}
+
+impl Key {
+    /// Converts a deferrable primary key into a unique index. Such a key may have duplicates temporarily, so it cannot
+    /// be the key under which rows are stored. Returns any other primary key unchanged as `Err`.
+    pub fn beside_rows(self) -> Result<UniqueClause, Key> {
+        if self.deferral == Deferral::Never {
+            return Err(self);
+        }
+        let Key { name, columns, deferral, hash_shards, included, hints } = self;
+        Ok(UniqueClause { name, columns, included, nulls_distinct: true, deferral, primary: true, hash_shards, hints })
+    }
+}
+
+/// Resolves a table's PRIMARY KEY clause.
+pub fn read_key(primary: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<Key> {
+    let UniqueClause { name, columns, deferral, hash_shards, included, hints, .. } =
+        index::read_unique(primary, columns)?;
+    Ok(Key { name, columns, deferral, hash_shards, included, hints })
+}
+
+/// Chooses the key under which rows are stored: the primary key, or a new hidden row id if the primary key is missing
+/// or deferrable. Makes the primary key's columns NOT NULL.
+///
+/// Returns the key's name, its columns, and the unique index that enforces a deferrable primary key.
+fn keyed_by(
+    key: Option<Key>,
+    table: &str,
+    columns: &mut Vec<ColumnDescriptor>,
+) -> (Option<String>, Vec<usize>, Option<UniqueClause>) {
+    key.iter().flat_map(|key| &key.columns).for_each(|at| columns[*at].nullable = false);
+    match key.map(Key::beside_rows) {
+        Some(Err(key)) => (Some(key.name.unwrap_or_else(|| format!("{table}_pkey"))), key.columns, None),
+        other => {
+            columns.push(row_id());
+            (None, vec![columns.len() - 1], other.and_then(Result::ok))
+        }
+    }
+}
+
+fn set_key(key: &mut Option<Key>, table: &str, new: Key) -> SqlResult<()> {
+    if key.is_some() {
+        return Err(multiple_keys(table));
+    }
+    *key = Some(new);
+    Ok(())
+}
+
+/// Returns error 42P16 for a second primary key.
+pub fn multiple_keys(table: &str) -> SqlError {
+    SqlError::new(
+        SqlState::INVALID_TABLE_DEFINITION,
+        format!("multiple primary keys for table \"{table}\" are not allowed"),
+    )
+}
+
+/// Returns the hidden row id column of a table without a primary key. Its id is 0, so that it takes no `attnum`.
+pub fn row_id() -> ColumnDescriptor {
+    let column = ColumnDescriptor::new(0, ROW_ID_COLUMN, PgType::Int8.plain());
+    ColumnDescriptor { nullable: false, hidden: true, ..column }
+}

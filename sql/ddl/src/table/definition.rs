@@ -1,0 +1,353 @@
+//! Converts an existing relation back into the elements of a CREATE TABLE, for LIKE, PARTITION OF and INHERITS. Pure
+//! logic, without I/O.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, ForeignKeyDescriptor, Identity, TableDescriptor,
+    access::{Class, Securable},
+    annotation::AnnotationKind,
+    error::{SqlError, SqlResult, SqlState},
+    name::{RelationName, quoted},
+    oids,
+    role::acl,
+    types::{ColumnType, PgType},
+};
+use pg::ddl::{
+    CheckClause, ColumnDefinition, ColumnValue, Constraint, CreateIndex, Expression, ForeignKeyClause, IdentityClause,
+    KeyClause, LikeClause, SequenceOptions,
+};
+use system::{functions, objects::user_objects};
+
+use super::collation;
+use crate::{expressions::copied, type_name};
+
+/// The columns, constraints, indexes and comments that a new table copies from an existing relation.
+#[derive(Default)]
+pub struct Definitions {
+    /// The column definitions to copy.
+    pub columns: Vec<ColumnDefinition>,
+    /// The table constraints to copy.
+    pub constraints: Vec<Constraint>,
+    /// The indexes that belong to no PRIMARY KEY or UNIQUE constraint.
+    pub indexes: Vec<CreateIndex>,
+    /// A COMMENT statement for each column with a comment.
+    pub comments: Vec<String>,
+    /// A CREATE STATISTICS statement for each statistics object.
+    pub statistics: Vec<String>,
+}
+
+/// Returns the definitions that a LIKE clause copies to the table `new`. Fails with 42P01 if the source relation is
+/// unknown, 42501 if the user may not SELECT from it, and 42809 if it is a sequence or an index.
+pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &LikeClause, new: &RelationName) -> SqlResult<Definitions> {
+    if let Some(columns) = of_composite_type(catalog, &like.table)? {
+        return Ok(Definitions { columns, ..Definitions::default() });
+    }
+    let found = catalog.securable_relation(&like.table.pair())?;
+    let (schema, name) = (found.schema.as_deref(), &found.name);
+    if matches!(found.class, Class::Sequence | Class::Index) {
+        let kinds = if found.class == Class::Index { "indexes" } else { "sequences" };
+        return Err(SqlError::new(
+            SqlState::WRONG_OBJECT_TYPE,
+            format!("relation \"{name}\" is invalid in LIKE clause"),
+        )
+        .with_detail(format!("This operation is not supported for {kinds}.")));
+    }
+    catalog.check(&found, acl::SELECT)?;
+    if found.is_builtin() {
+        return Err(SqlError::unsupported("LIKE of a system relation"));
+    }
+    let Some(view) = catalog.view(schema, name) else {
+        return of_table(catalog, catalog.resolve(schema, name)?, like, new);
+    };
+    let Some(view) = user_objects::views(catalog)?.into_iter().find(|known| known.object.id == view.id) else {
+        return Ok(Definitions::default());
+    };
+    let column = |(at, column): (usize, &ColumnDescriptor)| ColumnDefinition {
+        collation: view.collations.get(at).copied().flatten().map(|oid| collation::name_of(catalog, oid)),
+        ..name_and_type(column)
+    };
+    Ok(Definitions { columns: view.columns.iter().enumerate().map(column).collect(), ..Definitions::default() })
+}
+
+/// Returns the attributes of the composite type that `name` resolves to, if it does. Fails with 42501 without USAGE.
+fn of_composite_type(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<Option<Vec<ColumnDefinition>>> {
+    let searched = catalog.searched();
+    let schemas = name
+        .schema
+        .as_deref()
+        .map_or_else(|| Vec::from_iter(searched.schemas()), |schema| vec![searched.meant(schema)]);
+    for schema in schemas.into_iter().take_while(|schema| !catalog.has_relation(schema, &name.name)) {
+        let Some(object) = catalog.named(pg::ObjectKind::Type, schema, &name.name) else { continue };
+        let attributes = catalog::analyzer_catalog::about(object.id, catalog)?.columns_of_composite(object.id);
+        let Some((attributes, found)) = attributes.zip(Securable::object(object)) else { continue };
+        catalog.check_schema_usage(&found)?;
+        catalog.check(&found, acl::USAGE)?;
+        let column = |(name, oid, type_mod): (String, u32, i32)| {
+            let pg_type =
+                PgType::from_oid(oid).ok_or_else(|| SqlError::unsupported(format!("the type of column \"{name}\"")))?;
+            Ok(name_and_type(&ColumnDescriptor::new(0, name, ColumnType { pg_type, type_mod })))
+        };
+        return attributes.into_iter().map(column).collect::<SqlResult<Vec<_>>>().map(Some);
+    }
+    Ok(None)
+}
+
+/// Returns the columns, constraints, indexes and comments of `table` that the LIKE clause copies to the table `new`.
+pub fn of_table(
+    catalog: &Arc<CatalogSnapshot>,
+    table: &TableDescriptor,
+    like: &LikeClause,
+    new: &RelationName,
+) -> SqlResult<Definitions> {
+    let columns = table.visible().map(|(_, own)| column(catalog, table, own, like)).collect::<SqlResult<_>>()?;
+    let mut all = Definitions { columns, ..Definitions::default() };
+    for check in table.checks.iter().filter(|_| like.constraints) {
+        let (name, expr) = (Some(check.name.clone()), copied(&check.expr));
+        all.constraints.push(Constraint::Check(CheckClause { name, expr, no_inherit: check.no_inherit }));
+    }
+    if like.indexes {
+        all.constraints.extend(keys(table).map(Constraint::Key));
+        all.indexes = indexes(table, new)?;
+        name_by_original_columns(catalog, table, new, &mut all);
+    }
+    if like.statistics && !new.schema.as_ref().is_some_and(|schema| schema.starts_with(catalog::descriptor::TEMPORARY))
+    {
+        all.statistics = statistics(catalog, table, new, like.comments)?;
+    }
+    if like.comments {
+        let oid = oids::of(table.id);
+        for comment in
+            user_objects::descriptions(catalog, Some(oid))?.iter().filter(|comment| comment.subject.oid == oid)
+        {
+            let Some((_, column)) = table.visible().find(|(_, column)| column.id == comment.subject.column) else {
+                continue;
+            };
+            let (name, text) = (quoted(&column.name), comment.text.replace('\'', "''"));
+            all.comments.push(format!("COMMENT ON COLUMN {new}.{name} IS '{text}'"));
+        }
+    }
+    Ok(all)
+}
+
+/// If an indexed column of `table` was renamed, names the copies of its indexes in `copies`. PostgreSQL derives their
+/// names from those that the columns had when the indexes were created.
+fn name_by_original_columns(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    new: &RelationName,
+    copies: &mut Definitions,
+) {
+    let is_renamed = |id: u32| table.annotation(AnnotationKind::IndexColumnNames, id).is_some();
+    let Some(schema) = new.schema.as_deref().filter(|_| table.member_ids().any(is_renamed)) else { return };
+    let mut taken = Vec::new();
+    let mut name = |id: u32, label: &str| {
+        let (index, mut parts) = (catalog::indexes::of(table).find(|index| index.part() == id)?, Vec::new());
+        index.attribute_names(table).into_iter().for_each(|column| crate::index::push_name_part(&mut parts, column));
+        let name = catalog.free_name(schema, [&new.name, &parts.join("_")], label, &taken);
+        taken.push(name.clone());
+        Some(name)
+    };
+    let keys = copies.constraints.iter_mut().filter_map(|own| match own {
+        Constraint::Key(key) if !key.primary => Some(key),
+        _ => None,
+    });
+    for (copy, index) in keys.zip(table.indexes.iter().filter(|index| index.constraint && !index.primary)) {
+        copy.name = name(index.id, "key");
+    }
+    let plain = table.indexes.iter().filter(|index| !index.constraint).map(|index| index.id);
+    for (copy, id) in copies.indexes.iter_mut().zip(plain.chain(table.expression_indexes.iter().map(|own| own.id))) {
+        copy.name = name(id, if copy.exclusion.is_some() { "excl" } else { "idx" });
+    }
+}
+
+/// Returns the COMMENT statements for the checks and indexes that a LIKE clause has copied to the table `new`, which
+/// exists by now.
+pub fn part_comments(catalog: &CatalogSnapshot, like: &LikeClause, new: &RelationName) -> SqlResult<Vec<String>> {
+    let (Ok(source), Ok(copy), true) = (catalog.relation(&like.table), catalog.relation(new), like.comments) else {
+        return Ok(Vec::new());
+    };
+    let index = |name: &str| format!("INDEX {}", RelationName::qualified(&copy.schema, name));
+    let checks = source.checks.iter().filter(|_| like.constraints);
+    let mut subjects =
+        Vec::from_iter(checks.map(|own| (oids::of(own.id), format!("CONSTRAINT {} ON {new}", quoted(&own.name)))));
+    if like.indexes {
+        subjects.extend(copy.primary_key.iter().map(|name| (oids::primary_index(source), index(name))));
+        subjects.extend(source.indexes.iter().filter_map(|old| {
+            let own = copy.indexes.iter().find(|own| own.is_like((copy, source), old))?;
+            Some((oids::of(old.id), index(&own.name)))
+        }));
+        subjects.extend(source.expression_indexes.iter().filter_map(|old| {
+            Some((oids::of(old.id), index(&copy.expression_indexes.iter().find(|own| own.is_like(old))?.name)))
+        }));
+    }
+    let comments = user_objects::descriptions(catalog, Some(oids::of(source.id)))?;
+    let statement = |(oid, subject): (u32, String)| {
+        let comment = comments.iter().find(|comment| comment.subject.oid == oid)?;
+        Some(format!("COMMENT ON {subject} IS '{}'", comment.text.replace('\'', "''")))
+    };
+    Ok(subjects.into_iter().filter_map(statement).collect())
+}
+
+/// Returns the statements that copy the statistics objects of `table` to the table `new`, and with
+/// `has_comments` their comments.
+fn statistics(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    new: &RelationName,
+    has_comments: bool,
+) -> SqlResult<Vec<String>> {
+    let all = || catalog.of_kind(pg::ObjectKind::Statistics);
+    let neighbours = all().filter(|known| Some(&known.schema) == new.schema.as_ref());
+    let mut taken = Vec::from_iter(neighbours.map(|known| known.name.clone()));
+    let mut statements = Vec::new();
+    for object in all().filter(|own| own.goes_with(table.id)) {
+        let names = catalog::analyzer_catalog::about(object.id, catalog)?;
+        let (name, definition) = names.copy_of_statistics(object.id, &new.name, &taken)?;
+        let own = RelationName { name: name.clone(), ..new.clone() };
+        statements.push(format!("CREATE STATISTICS {own} {definition} FROM {new}"));
+        let comments = user_objects::descriptions(catalog, Some(oids::view(object.id)))?;
+        for comment in
+            comments.iter().filter(|own| has_comments && pg::oids::object_of(own.subject.oid) == Some(object.id))
+        {
+            statements.push(format!("COMMENT ON STATISTICS {own} IS '{}'", comment.text.replace('\'', "''")));
+        }
+        taken.push(name);
+    }
+    Ok(statements)
+}
+
+/// Returns the `LIKE … INCLUDING` options that copy exactly what a partition or inheritance child gets from its parent,
+/// except for foreign keys.
+pub fn inheritance(is_partition: bool) -> LikeClause {
+    LikeClause {
+        defaults: true,
+        generated: true,
+        constraints: true,
+        storage: true,
+        compression: true,
+        indexes: is_partition,
+        ..LikeClause::default()
+    }
+}
+
+fn name_and_type(column: &ColumnDescriptor) -> ColumnDefinition {
+    ColumnDefinition {
+        name: column.name.clone(),
+        type_name: Some(type_name::of(column.column_type)),
+        ..ColumnDefinition::default()
+    }
+}
+
+/// Returns the parts of a column's definition that `like` includes.
+pub fn column(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    column: &ColumnDescriptor,
+    like: &LikeClause,
+) -> SqlResult<ColumnDefinition> {
+    let annotation =
+        |topic, is_included: bool| table.annotation(topic, column.id).filter(|_| is_included).map(str::to_owned);
+    Ok(ColumnDefinition {
+        collation: collation::of_column(catalog, table, column),
+        storage: like.storage.then(|| catalog::toast::storage(table, column).to_string()),
+        compression: annotation(AnnotationKind::Compression, like.compression),
+        not_null: !column.nullable,
+        value: value(catalog, column, like)?,
+        ..name_and_type(column)
+    })
+}
+
+fn value(catalog: &CatalogSnapshot, column: &ColumnDescriptor, like: &LikeClause) -> SqlResult<Option<ColumnValue>> {
+    if let Some(expr) = &column.generated {
+        return Ok(like.generated.then(|| ColumnValue::Generated(copied(expr))));
+    }
+    let default = match (column.identity, column.sequence.and_then(|id| catalog.sequence(id))) {
+        (Some(identity), Some(sequence)) => {
+            let own = sequence.options;
+            let options = SequenceOptions {
+                start: Some(own.start),
+                increment: Some(own.increment),
+                min: Some(Some(own.min)),
+                max: Some(Some(own.max)),
+                cache: Some(own.cache),
+                cycle: Some(own.cycle),
+                ..SequenceOptions::default()
+            };
+            let clause = IdentityClause { always: identity == Identity::Always, options };
+            return Ok(like.identity.then(|| ColumnValue::Identity(Box::new(clause))));
+        }
+        (None, Some(sequence)) => {
+            let name = RelationName::qualified(&sequence.schema, &sequence.name).to_string();
+            Some(format!("nextval('{}'::regclass)", name.replace('\'', "''")))
+        }
+        (_, None) => column.default.as_deref().map(copied),
+    };
+    Ok(default.filter(|_| like.defaults).map(|text| Expression::parse(&text).map(ColumnValue::Default)).transpose()?)
+}
+
+fn names<'a>(table: &TableDescriptor, positions: impl IntoIterator<Item = &'a usize>) -> Vec<String> {
+    positions.into_iter().map(|at| table.columns[*at].name.clone()).collect()
+}
+
+/// Returns a table's PRIMARY KEY and UNIQUE constraints as clauses of a CREATE TABLE, without their names.
+pub(crate) fn keys(table: &TableDescriptor) -> impl Iterator<Item = KeyClause> {
+    let parameters = move |oid: u32| -> Vec<(String, Option<String>)> {
+        let all = functions::index_parameters(table, oid);
+        let pairs = all.iter().filter_map(|pair| pair.split_once('='));
+        pairs.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))).collect()
+    };
+    let primary = table.primary_key.iter().map(move |_| KeyClause {
+        primary: true,
+        columns: names(table, &table.key),
+        included: names(table, &table.key_included()),
+        parameters: parameters(oids::primary_index(table)),
+        ..KeyClause::default()
+    });
+    primary.chain(table.indexes.iter().filter(|index| index.constraint).map(move |index| KeyClause {
+        primary: index.primary,
+        columns: names(table, index.columns.iter().map(|column| &column.at)),
+        included: names(table, &index.included),
+        nulls_not_distinct: !index.nulls_distinct,
+        deferral: index.deferral,
+        parameters: parameters(oids::of(index.id)),
+        ..KeyClause::default()
+    }))
+}
+
+/// Returns a table's foreign keys as constraint clauses, so that a new partition can copy them.
+pub fn foreign_keys(catalog: &CatalogSnapshot, table: &TableDescriptor) -> Vec<Constraint> {
+    let clause = |key: &ForeignKeyDescriptor| {
+        let parent = catalog.by_id(key.parent)?;
+        Some(Constraint::ForeignKey(ForeignKeyClause {
+            name: Some(key.name.clone()),
+            columns: names(table, &key.columns),
+            parent: RelationName::qualified(&parent.schema, &parent.name),
+            referenced: names(parent, &key.referenced),
+            match_full: key.match_full,
+            on_update: key.on_update,
+            on_delete: key.on_delete,
+            set_on_delete: names(table, key.set_on_delete.iter().filter_map(|place| key.columns.get(*place))),
+            deferral: key.deferral,
+        }))
+    };
+    table.foreign_keys.iter().filter_map(clause).collect()
+}
+
+/// Returns CREATE INDEX statements that copy to the table `new` those indexes of `table` that back no key constraint.
+/// The copies get new names.
+pub fn indexes(table: &TableDescriptor, new: &RelationName) -> SqlResult<Vec<CreateIndex>> {
+    let plain =
+        table.indexes.iter().filter(|index| !index.constraint).map(|index| functions::index_definition(table, index));
+    let on_expressions =
+        table.expression_indexes.iter().map(|index| (index.definition.clone(), index.exclusion_clause()));
+    let definitions = plain.map(|text| (text, None)).chain(on_expressions);
+    let statement = |(text, exclusion): (String, _)| {
+        let mut create = CreateIndex { name: None, table: new.clone(), only: false, ..CreateIndex::parse(&text)? };
+        create.exclusion = exclusion;
+        let keys = create.keys.iter_mut().filter(|key| key.column().is_none()).map(|key| &mut key.expr.text);
+        keys.chain(&mut create.predicate).for_each(|text| *text = copied(text));
+        Ok(create)
+    };
+    definitions.map(statement).collect()
+}

@@ -1,0 +1,314 @@
+//! Tuning options for PostgreSQL's storage and planner, such as `fillfactor`. They have no effect in FlareDB, and are
+//! only stored as [annotations](catalog::annotation). Pure logic, without I/O.
+
+use catalog::{
+    TableDescriptor,
+    annotation::{AnnotationKind, WHOLE},
+    descriptor::{ExpressionIndex, HASH_SHARDS, MAX_HASH_SHARDS},
+    error::{SqlError, SqlResult, SqlState},
+    indexes, oids,
+};
+use pg::ddl::{CreateIndex, Hint, Parameter};
+
+use super::storage_parameters::{self, BTREE, COLUMN, Definitions, TABLE};
+
+/// The highest value of ALTER COLUMN … SET STATISTICS. Larger values are lowered to it.
+const MAX_TARGET: i32 = 10_000;
+
+fn invalid(message: String) -> SqlError {
+    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
+}
+
+/// Sets and resets storage parameters of the table or of an index, among them those of [placement](catalog::snapshot::placement).
+/// Fails with 22023 for an unknown parameter or an invalid value.
+pub fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]) -> SqlResult<()> {
+    let (mut hints, mut of_toast) = (Vec::new(), Vec::new());
+    for (name, value) in said {
+        if let Some(name) = name.strip_prefix("toast.").filter(|_| part == WHOLE) {
+            of_toast.push((name.to_owned(), value.clone()));
+        } else if !(part == WHOLE && table.set_placement(name, value.as_deref())?) {
+            hints.push((name.clone(), value.clone()));
+        }
+    }
+    if let Some((_, Some(value))) = hints.iter().find(|(name, _)| name == "oids")
+        && !["false", "off", "0"].contains(&value.as_str())
+    {
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "tables declared WITH OIDS are not supported"));
+    }
+    hints.retain(|(name, _)| name != "oids");
+    let known = Vec::from_iter(TABLE.iter().copied().filter(|(name, _)| storage_parameters::is_of_toast(name)));
+    storage_parameters::check(&of_toast, &known)?;
+    // As in PostgreSQL, a table without a TOAST table forgets these parameters.
+    if !of_toast.is_empty() && catalog::toast::ToastTable::of(table).is_some() {
+        update_list(table, (AnnotationKind::ToastParameters, WHOLE), &of_toast, TABLE)?;
+    }
+    update_list(table, (AnnotationKind::Parameters, part), &hints, if part == WHOLE { TABLE } else { BTREE })
+}
+
+/// Applies SET and RESET to the parameters in an annotation.
+fn update_list(
+    table: &mut TableDescriptor,
+    (topic, part): (AnnotationKind, u32),
+    said: &[Parameter],
+    known: Definitions,
+) -> SqlResult<()> {
+    let all = with_parameters(table.annotations(topic, part).map(str::to_owned).collect(), said, known)?;
+    table.annotate_list(topic, part, &all);
+    Ok(())
+}
+
+/// Sets the `attcompression` of the column at position `at`. Fails with 0A000 for a type whose values PostgreSQL does
+/// not compress.
+pub fn set_compression(table: &mut TableDescriptor, at: usize, method: Option<String>) -> SqlResult<()> {
+    let of = table.columns[at].column_type.pg_type;
+    if method.is_some() && pg::types::row(of.below_domains().oid()).is_some_and(|row| row.storage == b'p') {
+        let message = format!("column data type {} does not support compression", of.sql_name());
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    table.annotate(AnnotationKind::Compression, table.columns[at].id, method);
+    Ok(())
+}
+
+/// Stores the INCLUDE and WITH clauses of the primary key: the ids of columns, and `name=value` pairs.
+pub fn of_primary_key(table: &mut TableDescriptor, included: &[u32], hints: &[String]) {
+    table.annotate_list(AnnotationKind::KeyIncluded, WHOLE, &Vec::from_iter(included.iter().map(u32::to_string)));
+    table.annotate_list(AnnotationKind::KeyParameters, WHOLE, hints);
+    table.annotate(AnnotationKind::IndexColumnNames, WHOLE, None);
+}
+
+/// Splits an index's WITH clause into the number of hash shards (0 for none) and the other parameters. Fails with 22023
+/// for a bad number.
+pub fn hash_shards(said: &[Parameter]) -> SqlResult<(u8, Vec<Parameter>)> {
+    let (shards, others): (Vec<_>, Vec<_>) = said.iter().cloned().partition(|(name, _)| name == HASH_SHARDS);
+    let value = match &shards[..] {
+        [] => return Ok((0, others)),
+        [(_, value)] => value.as_deref().unwrap_or_default(),
+        _ => return Err(invalid(format!("parameter \"{HASH_SHARDS}\" specified more than once"))),
+    };
+    match value.parse() {
+        Ok(count @ 2..=MAX_HASH_SHARDS) => Ok((count, others)),
+        _ => Err(invalid(format!("invalid value for option \"{HASH_SHARDS}\": {value}"))
+            .with_detail(format!("Valid values are between \"2\" and \"{MAX_HASH_SHARDS}\"."))),
+    }
+}
+
+/// Splits a key constraint's WITH clause into the number of hash shards and the other parameters, as `name=value`.
+/// Fails with 22023 for an unknown one.
+pub fn of_constraint(said: &[Parameter]) -> SqlResult<(u8, Vec<String>)> {
+    let (shards, hints) = hash_shards(said)?;
+    Ok((shards, with_parameters(Vec::new(), &hints, BTREE)?))
+}
+
+/// Applies SET and RESET of storage parameters to a list of `name=value` strings.
+fn with_parameters(mut all: Vec<String>, said: &[Parameter], known: Definitions) -> SqlResult<Vec<String>> {
+    storage_parameters::check(said, known)?;
+    for (name, value) in said {
+        all.retain(|own| own.split('=').next() != Some(name));
+        all.extend(value.as_ref().map(|value| format!("{name}={}", value.trim())));
+    }
+    Ok(all)
+}
+
+/// Fails with 0A000 for a clause that the index method lacks, and with 22023 for an invalid parameter.
+pub fn check_method(create: &CreateIndex) -> SqlResult<()> {
+    let method = create.method.as_str();
+    let Some(known) = storage_parameters::of_method(method) else { return Ok(()) };
+    let missing = [
+        ("included columns", !create.included.is_empty() && matches!(method, "hash" | "gin" | "brin")),
+        ("multicolumn indexes", create.keys.len() > 1 && matches!(method, "hash" | "spgist")),
+    ];
+    if let Some((clause, _)) = missing.into_iter().find(|(_, is_missing)| *is_missing) {
+        let message = format!("access method \"{method}\" does not support {clause}");
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    storage_parameters::check(&create.parameters, known)
+}
+
+/// Fails with 42809 or 0A000 unless the index `name` identifies every row of the table.
+fn check_replica_identity(table: &TableDescriptor, name: &str) -> SqlResult<()> {
+    let Some(index) = indexes::of(table).find(|index| index.name == name) else { return Ok(()) };
+    let flaws = [
+        (!index.unique, SqlState::WRONG_OBJECT_TYPE, "non-unique"),
+        (!index.immediate, SqlState::FEATURE_NOT_SUPPORTED, "non-immediate"),
+        (index.columns.iter().any(|key| key.number == 0), SqlState::FEATURE_NOT_SUPPORTED, "expression"),
+        (index.on_expressions.is_some_and(|own| own.predicate.is_some()), SqlState::FEATURE_NOT_SUPPORTED, "partial"),
+    ];
+    if let Some((_, state, kind)) = flaws.into_iter().find(|(applies, ..)| *applies) {
+        return Err(SqlError::new(state, format!("cannot use {kind} index \"{name}\" as replica identity")));
+    }
+    let is_nullable = |column: &&String| table.position(column).is_some_and(|at| table.columns[at].nullable);
+    match index.key_names().find(is_nullable) {
+        Some(column) => Err(SqlError::new(
+            SqlState::WRONG_OBJECT_TYPE,
+            format!("index \"{name}\" cannot be used as replica identity because column \"{column}\" is nullable"),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Fails with 42704 for an unknown index, and with 0A000 unless the index `name` orders all rows of the table.
+pub fn check_clusterable(table: &TableDescriptor, name: &str) -> SqlResult<()> {
+    let Some(id) = table.index_id(name) else {
+        let message = format!("index \"{name}\" for table \"{}\" does not exist", table.name);
+        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+    };
+    let message = match table.expression_indexes.iter().find(|index| index.id == id) {
+        Some(index) if !matches!(index.method(), "btree" | "gist") => {
+            format!("cannot cluster on index \"{name}\" because access method does not support clustering")
+        }
+        Some(index) if index.predicate.is_some() => format!("cannot cluster on partial index \"{name}\""),
+        _ if !table.is_valid_index(id) => format!("cannot cluster on invalid index \"{name}\""),
+        _ => return Ok(()),
+    };
+    Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+}
+
+/// Returns whether the column is a key of the index of REPLICA IDENTITY USING INDEX.
+pub fn is_in_replica_identity(table: &TableDescriptor, column: &str) -> bool {
+    let chosen = table.annotation(AnnotationKind::ReplicaIdentity, WHOLE).and_then(|oid| oid.parse::<u32>().ok());
+    indexes::of(table).any(|index| Some(index.oid) == chosen && index.key_names().any(|key| key == column))
+}
+
+/// Runs ALTER INDEX … ALTER COLUMN `number` SET STATISTICS, which only an expression accepts.
+fn set_index_statistics(table: &mut TableDescriptor, name: &str, number: i16, target: i32) -> SqlResult<()> {
+    let refuse = |message: String| SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message);
+    let index = indexes::of(table).find(|index| index.name == name);
+    let index = index.ok_or_else(|| refuse("cannot refer to non-index column by number".to_owned()))?;
+    let Some(column) = usize::try_from(number - 1).ok().and_then(|at| index.columns.get(at)) else {
+        let message = format!("column number {number} of relation \"{name}\" does not exist");
+        return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, message));
+    };
+    let of_kind = |kind: &str| {
+        refuse(format!("cannot alter statistics on {kind} column \"{}\" of index \"{name}\"", column.name))
+    };
+    match (&column.key, column.number) {
+        (None, _) => return Err(of_kind("included")),
+        (_, 0) => {}
+        _ => return Err(of_kind("non-expression").with_hint("Alter statistics on table column instead.")),
+    }
+    let (oid, count) = (index.oid, index.columns.len());
+    let mut targets = Vec::from_iter((0..count).map(|at| table.index_statistics_target(oid, at).to_string()));
+    targets[number as usize - 1] = MAX_TARGET.min(target).to_string();
+    table.annotate_list(AnnotationKind::IndexStatistics, oid, &targets);
+    Ok(())
+}
+
+/// Validates the options of a key's operator class, such as `siglen`. Fails with 22023.
+pub fn check_class_parameters(key: &pg::ddl::IndexKey, method: &str) -> SqlResult<()> {
+    /// The maximum length of a GiST signature in PostgreSQL, in bytes.
+    const MAX_SIGNATURE: u32 = 2024;
+    let Some(class) = key.class.as_ref().map(|class| class.name.as_str()) else { return Ok(()) };
+    for (at, (name, value)) in key.class_parameters.iter().enumerate() {
+        let (value, step) = (value.as_deref().unwrap_or_default(), if class == "gist_ltree_ops" { 4 } else { 1 });
+        return Err(match (method, value.parse::<u32>()) {
+            ("btree", _) => invalid(format!("operator class {class} has no options")),
+            _ if key.class_parameters[..at].iter().any(|(earlier, _)| earlier == name) => {
+                invalid(format!("parameter \"{name}\" specified more than once"))
+            }
+            _ if method != "gist" => continue,
+            _ if name != "siglen" => invalid(format!("unrecognized parameter \"{name}\"")),
+            (_, Err(_)) => invalid(format!("invalid value for integer option \"{name}\": {value}")),
+            (_, Ok(length)) if !(step..=MAX_SIGNATURE).contains(&length) => {
+                invalid(format!("value {value} out of bounds for option \"{name}\""))
+                    .with_detail(format!("Valid values are between \"{step}\" and \"{MAX_SIGNATURE}\"."))
+            }
+            (_, Ok(length)) if length % step != 0 => invalid(format!("siglen value must be a multiple of {step}")),
+            _ => continue,
+        });
+    }
+    Ok(())
+}
+
+/// Stores the operator classes and WITH parameters of a CREATE INDEX in the table's descriptor. The new index must be
+/// the last one in `table.indexes`.
+pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlResult<()> {
+    let Some(id) = table.indexes.last().map(|index| index.id) else { return Ok(()) };
+    let classes =
+        Vec::from_iter(create.keys.iter().map(|key| key.class.as_ref().map(ToString::to_string).unwrap_or_default()));
+    if classes.iter().any(|class| class.contains(',')) {
+        return Err(SqlError::unsupported("an operator class in a schema whose name has a comma"));
+    }
+    table.annotate(
+        AnnotationKind::OperatorClasses,
+        id,
+        classes.iter().any(|class| !class.is_empty()).then(|| classes.join(",")),
+    );
+    set_parameters(table, id, &hash_shards(&create.parameters)?.1)
+}
+
+/// Sets and resets storage parameters of an index that keeps them in its definition. Fails with 0A000 for a vector
+/// index, whose parameters shape its graphs.
+fn set_in_definition(index: &mut ExpressionIndex, said: &[Parameter]) -> SqlResult<()> {
+    let Some(known) = storage_parameters::of_method(index.method()) else {
+        let hint = "Drop the index, and create it again.";
+        return Err(SqlError::unsupported("changing the options of a vector index").with_hint(hint));
+    };
+    let clause = catalog::indexes::with_clause(&with_parameters(index.clauses().parameters, said, known)?);
+    index.definition = pg::ddl::with_index_parameters(&index.definition, &clause)?;
+    Ok(())
+}
+
+/// Stores a tuning option that has no effect here, such as SET STATISTICS or CLUSTER ON, in the table's descriptor.
+/// `relation` is the name of the table or index that the ALTER statement names.
+pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlResult<()> {
+    let column = |name: &str| Ok::<_, SqlError>(table.columns[table.place_of(name)?].id);
+    let index = |name: &String| match oids::indexes(table).find(|(_, known)| *known == name) {
+        Some((oid, _)) => Ok(oid.to_string()),
+        None => Err(SqlError::new(
+            SqlState::UNDEFINED_OBJECT,
+            format!("index \"{name}\" for table \"{}\" does not exist", table.name),
+        )),
+    };
+    let (topic, part, text) = match hint {
+        Hint::Parameters(said) if relation == table.name => return set_parameters(table, WHOLE, said),
+        Hint::Parameters(said) if said.iter().any(|(name, _)| name == HASH_SHARDS) => {
+            let hint = "Drop the index or its constraint, and create it again.";
+            return Err(SqlError::unsupported("changing the hash shards of an index").with_hint(hint));
+        }
+        Hint::Parameters(said) if let Some(index) = table.indexes.iter().find(|index| index.name == relation) => {
+            return set_parameters(table, index.id, said);
+        }
+        Hint::Parameters(said) if table.primary_key.as_deref() == Some(relation) => {
+            return update_list(table, (AnnotationKind::KeyParameters, WHOLE), said, BTREE);
+        }
+        Hint::Parameters(said)
+            if let Some(at) = table.expression_indexes.iter().position(|own| own.name == relation) =>
+        {
+            return set_in_definition(&mut table.expression_indexes[at], said);
+        }
+        Hint::Statistics(_, target) | Hint::IndexStatistics(_, target) if *target < -1 => {
+            return Err(invalid(format!("statistics target {target} is too low")));
+        }
+        Hint::IndexStatistics(number, target) => return set_index_statistics(table, relation, *number, *target),
+        _ if relation != table.name => return Ok(()),
+        Hint::Statistics(name, target) => {
+            (AnnotationKind::Statistics, column(name)?, Some(MAX_TARGET.min(*target).to_string()))
+        }
+        Hint::Storage(name, storage) => {
+            let letters = [("plain", "p"), ("main", "m"), ("external", "e"), ("extended", "x")];
+            let known = letters.into_iter().find(|(known, _)| known == storage);
+            let (_, letter) = known.ok_or_else(|| invalid(format!("invalid storage type \"{storage}\"")))?;
+            (AnnotationKind::Storage, column(name)?, Some(letter.to_owned()))
+        }
+        Hint::Cluster(name) => {
+            name.iter().try_for_each(|name| check_clusterable(table, name))?;
+            (AnnotationKind::Cluster, WHOLE, name.as_ref().map(index).transpose()?)
+        }
+        Hint::ReplicaIdentity(letter, name) => {
+            name.iter().try_for_each(|name| check_replica_identity(table, name))?;
+            (AnnotationKind::ReplicaIdentity, WHOLE, Some(name.as_ref().map_or(Ok(letter.to_string()), index)?))
+        }
+        Hint::Unlogged(said) => (AnnotationKind::Unlogged, WHOLE, said.then(String::new)),
+        Hint::Compression(name, method) => {
+            let at = table.place_of(name)?;
+            return set_compression(table, at, method.clone());
+        }
+        Hint::ColumnParameters(name, said) => {
+            let place = (AnnotationKind::ColumnParameters, column(name)?);
+            return update_list(table, place, said, COLUMN);
+        }
+        Hint::Nothing | Hint::Parameters(_) => return Ok(()),
+    };
+    table.annotate(topic, part, text);
+    Ok(())
+}

@@ -1,0 +1,133 @@
+//! Materialized views (PostgreSQL manual, 41.3), stored as a table and a hidden view.
+//!
+//! ```text
+//!   the table         holds the rows and indexes, and is locked like any other table
+//!   the hidden view   holds the query, tracks its dependencies and follows renames
+//! ```
+//!
+//! During CREATE or REFRESH, the transaction treats the table as an ordinary one and fills it by INSERT. Afterwards the
+//! table is marked as a materialized view.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, ObjectDescriptor, Table,
+    error::{SqlError, SqlResult, SqlState},
+    name::{INFORMATION_SCHEMA, RelationName, quoted},
+    table_locks::Mode,
+};
+use gateway::Gateway;
+use pg::ObjectKind;
+
+use crate::{PendingDdl, constraint::foreign_key, object};
+
+/// Name prefix of the hidden views that store the queries of materialized views. The hidden views are created in
+/// `information_schema`, because that schema is never dropped.
+const QUERY: &str = "flaredb_query_";
+
+/// A catalog step of creating or refreshing a materialized view.
+pub enum Change<'a> {
+    /// Temporarily turns the materialized view into an ordinary table, so that an INSERT can fill it.
+    Open {
+        /// The materialized view's name.
+        name: &'a RelationName,
+        /// Whether to discard the existing rows.
+        anew: bool,
+    },
+    /// Turns the filled table into a materialized view. This is the last step of CREATE or REFRESH.
+    Close {
+        /// The name of the materialized view.
+        name: &'a RelationName,
+        /// For a new materialized view: its query and its explicit column names.
+        query: Option<(&'a str, &'a [String])>,
+        /// Whether the view is populated; false for WITH NO DATA.
+        populated: bool,
+    },
+}
+
+/// Returns the table locks needed for a step of CREATE or REFRESH MATERIALIZED VIEW.
+pub fn locks(change: &Change<'_>, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+    let Change::Open { name, anew } = change else { return Vec::new() };
+    let mode = if *anew { Mode::AccessExclusive } else { Mode::Exclusive };
+    Vec::from_iter(resolve(catalog, name).map(|table| (table.id, mode)))
+}
+
+/// Applies a step of CREATE or REFRESH MATERIALIZED VIEW to `pending`. Returns notices for the client.
+pub async fn run(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    change: &Change<'_>,
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<Vec<SqlError>> {
+    match change {
+        Change::Open { name, anew } => {
+            let table = resolve(&pending.catalog, name)?;
+            let mut new = foreign_key::next(&table);
+            new.family.materialized = None;
+            if *anew {
+                new.truncate(gateway.new_ids(1).await?);
+                pending.replace_storage(table.storage_id, Arc::new(new));
+            } else {
+                pending.put(Arc::new(new));
+            }
+            Ok(Vec::new())
+        }
+        Change::Close { name, query, populated } => {
+            let table = Arc::clone(pending.catalog.relation(name)?);
+            let mut new = foreign_key::next(&table);
+            new.family.materialized = Some(*populated);
+            pending.put(Arc::new(new));
+            match query {
+                Some((query, columns)) => {
+                    let columns = Vec::from_iter(columns.iter().map(|name| quoted(name)));
+                    let columns = if columns.is_empty() { String::new() } else { format!("({})", columns.join(", ")) };
+                    keep(gateway, pending, (&table, &format!("{columns} AS {query}")), facts).await
+                }
+                None => Ok(Vec::new()),
+            }
+        }
+    }
+}
+
+/// Stores a materialized view's query as a hidden view. `query` is the rest of the statement after the view's name, in
+/// the form `(columns) AS …`.
+async fn keep(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    (table, query): (&Table, &str),
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<Vec<SqlError>> {
+    let (schema, name) = (INFORMATION_SCHEMA, format!("{QUERY}{}", table.id));
+    let text = format!("CREATE VIEW {}.{name} {query}", quoted(schema));
+    let notices = object::define(gateway, pending, &text, facts).await?;
+    let made = pending.catalog.named(ObjectKind::View, schema, &name).cloned();
+    let made = made.ok_or_else(|| SqlError::internal("the query of a materialized view was not kept"))?;
+    if made.tables.iter().filter_map(|id| pending.catalog.by_id(*id)).any(|read| read.is_temporary()) {
+        let message = "materialized views must not use temporary tables or views";
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    let kept = ObjectDescriptor { kind: ObjectKind::Query, rule_of: Some(table.id), ..(*made).clone() };
+    pending.put_object(Arc::new(kept));
+    Ok(notices)
+}
+
+/// Renames a column in the stored query of a materialized view. Does nothing for other tables.
+pub fn rename_column(pending: &mut PendingDdl, table: &Table, [old, new]: [&str; 2]) {
+    let Some(query) = pending.catalog.query_of(table.id) else { return };
+    let [schema, name, old, new] = [&query.schema, &query.name, old, new].map(quoted);
+    let mut renamed = ObjectDescriptor { version: query.version + 1, ..ObjectDescriptor::clone(query) };
+    renamed.statements.push(format!("ALTER VIEW {schema}.{name} RENAME COLUMN {old} TO {new}"));
+    pending.put_object(Arc::new(renamed));
+}
+
+/// Returns the named materialized view. Fails with 42P01 if it is unknown, and 42809 for an ordinary table.
+pub fn resolve(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<Table> {
+    let table = catalog.relation(name)?;
+    match table.family.materialized {
+        Some(_) => Ok(Arc::clone(table)),
+        None => {
+            let message = format!("\"{}\" is not a materialized view", table.name);
+            Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message))
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Checks that the stores can satisfy the placement policies that a statement has changed.
+
+use catalog::{
+    CatalogSnapshot, Table,
+    error::{SqlError, SqlResult, SqlState},
+    snapshot::placement::{DEFAULT_REPLICAS, system_policy},
+};
+use gateway::Gateway;
+use prost::Message;
+use proto::{
+    placement::{PlacementPolicy, RULES_BYTES_MAX},
+    wire::{Store, StoreState},
+};
+
+use crate::PendingDdl;
+
+/// Checks the placement policies that a statement has changed since `before`. Fails with 22023 for a policy that the
+/// stores cannot satisfy, and 54000 for too many rules.
+///
+/// A table that only inherits its policy is not checked, so CREATE TABLE works while stores are missing. If a policy
+/// was already unsatisfiable, only the changed parameters are checked, so that it can be fixed one parameter at a time.
+pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &PendingDdl, database: u32) -> SqlResult<()> {
+    let is_new_default = before.roles().placement != pending.catalog.roles().placement;
+    let changed = pending.tables_since(before).filter(|table| is_placed_anew(before, table));
+    let below = changed.flat_map(|table| pending.catalog.descendants(table.id));
+    let changed = Vec::from_iter(below.filter(|table| table.has_placement()));
+    if changed.is_empty() && !is_new_default {
+        return Ok(());
+    }
+    let committed = gateway.known_catalog();
+    let all = pending.changes.stored(database).applied_to(&committed);
+    if all.placement_rules()?.encoded_len() > RULES_BYTES_MAX {
+        let message = format!("the placement rules of all tables would take more than {RULES_BYTES_MAX} bytes");
+        return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+    }
+    let (old_default, default) = (before.default_policy()?, all.default_policy()?);
+    // The policies to check, as (what the policy applies to, old policy, new policy).
+    let mut policies =
+        Vec::from_iter(is_new_default.then(|| ("the cluster".to_owned(), old_default.clone(), default.clone())));
+    let tables = if is_new_default { all.tables().filter(|table| table.has_placement()).collect() } else { changed };
+    for table in tables {
+        let earlier = if before.by_id(table.id).is_some() { before } else { &*committed };
+        let old = earlier.policy_of(table.id, &old_default)?.unwrap_or_else(|| old_default.clone());
+        policies.extend(all.policy_of(table.id, &default)?.map(|new| (format!("table \"{}\"", table.name), old, new)));
+    }
+    let system = system_policy(&default, policies.iter().map(|(_, _, new)| new));
+    if system != default {
+        let old = system_policy(&old_default, policies.iter().map(|(_, old, _)| old));
+        policies.push(("the system tables, which have as many replicas as any table".to_owned(), old, system));
+    }
+    let stores = gateway.config().pd.stores().await?.into_iter().filter_map(|status| status.store);
+    let stays = |store: &Store| !matches!(store.state(), StoreState::Down | StoreState::Draining | StoreState::Removed);
+    let stores = Vec::from_iter(stores.filter(stays));
+    let Some((subject, reason)) =
+        policies.iter().find_map(|(name, old, new)| Some((name, new_obstacle(old, new, &stores)?)))
+    else {
+        return Ok(());
+    };
+    Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("cannot place {subject}: {reason}"))
+        .with_hint("flaredb.stores shows the stores with their labels, flaredb.placement the policies in force."))
+}
+
+/// Returns whether the table is new, or its placement parameters or parents have changed.
+fn is_placed_anew(before: &CatalogSnapshot, table: &Table) -> bool {
+    before.by_id(table.id).is_none_or(|old| {
+        old.family.parents != table.family.parents || !old.placement_parameters().eq(table.placement_parameters())
+    })
+}
+
+/// Returns why the stores cannot satisfy the changed policy, or `None` if they can.
+fn new_obstacle(old: &PlacementPolicy, new: &PlacementPolicy, stores: &[Store]) -> Option<String> {
+    fn if_changed<T: PartialEq + Clone + Default>(old: &T, new: &T) -> T {
+        if old == new { T::default() } else { new.clone() }
+    }
+    if obstacle(old, stores).is_none() {
+        return obstacle(new, stores);
+    }
+    let changed = PlacementPolicy {
+        replicas: if_changed(&old.replicas, &new.replicas),
+        constraints: if_changed(&old.constraints, &new.constraints),
+        leader_preference: if_changed(&old.leader_preference, &new.leader_preference),
+    };
+    obstacle(&changed, stores)
+}
+
+/// Returns why the stores cannot satisfy a policy, or `None` if they can.
+fn obstacle(policy: &PlacementPolicy, stores: &[Store]) -> Option<String> {
+    let PlacementPolicy { replicas, constraints, leader_preference } = policy;
+    let has = |store: &Store, (key, value): (&str, &str)| store.labels.get(key).is_some_and(|own| own == value);
+    let mut labels = constraints.labels().chain(leader_preference.labels());
+    if let Some((key, value)) = labels.find(|label| !stores.iter().any(|store| has(store, *label))) {
+        return Some(format!("no store has the label {key}={value}"));
+    }
+    let allowed = Vec::from_iter(stores.iter().filter(|store| constraints.matches(&store.labels)));
+    // A policy needs one matching store per replica. If it sets no replica count, `DEFAULT_REPLICAS` applies, except
+    // that a cluster with fewer stores than that needs just one.
+    let needed = replicas.unwrap_or(if stores.len() < DEFAULT_REPLICAS as usize { 1 } else { DEFAULT_REPLICAS });
+    if allowed.len() < needed as usize {
+        let which = if constraints.is_empty() { String::new() } else { format!(" matching {constraints}") };
+        return Some(format!("{needed} replicas need {needed} stores{which}, and the cluster has {}", allowed.len()));
+    }
+    let can_lead = allowed.iter().any(|store| leader_preference.matches(&store.labels));
+    let which = if constraints.is_empty() { String::new() } else { format!(" within the constraints {constraints}") };
+    (!can_lead).then(|| format!("no store{which} matches the leader preference {leader_preference}"))
+}

@@ -1,0 +1,423 @@
+//! Table rewrites: each row is converted and copied to a new key prefix, called a storage id.
+//!
+//! The copy, with its index entries, is committed in batches, but no published descriptor refers to it yet. The schema
+//! change's commit switches the table to the copy. If that commit never happens, the copy is deleted.
+//!
+//! Usually the table is locked first. A single ALTER COLUMN TYPE takes its lock only near the end ([`LateLock`]), so
+//! that others can go on reading and writing:
+//!
+//! ```text
+//!   copy at a snapshot ──► catch up with the changed keys ──► ACCESS EXCLUSIVE ──► catch up once more ──► commit
+//! ```
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::{
+    ColumnDescriptor, SchemaFence, Sequence, Table, TableDescriptor,
+    annotation::{AnnotationKind, WHOLE},
+    error::{SqlError, SqlResult, SqlState},
+    garbage,
+    planted::Planted,
+    store,
+    table_locks::Mode,
+    types::{Datum, FormatSettings},
+};
+use gateway::{
+    Gateway,
+    backend::Backend,
+    table_locks::{TableLockRequest, TableLocks},
+};
+use kv::{ScanOptions, Txn};
+use table::{
+    codec::{
+        TableCodec, Xmin,
+        table::{alone, value_of},
+    },
+    expression::{Check, Expression, SharedEvaluator},
+    write::{BulkWriter, ConflictCheck, Target, WriteOptions, target::Change},
+};
+
+use crate::{PendingDdl, constraint::DdlTransaction, index::not_created};
+
+/// Maximum number of keys that an online rewrite copies in one round of catching up with concurrent writes. The keys
+/// are held in memory.
+const MAX_CHANGED: usize = 2_000_000;
+/// Rows per transaction when a rewrite copies concurrent changes.
+const CATCH_UP_ROWS: usize = 1000;
+/// Maximum rounds of copying concurrent changes before an online rewrite locks the table. Without a limit, busy writers
+/// could keep it from ever catching up.
+const MAX_ROUNDS: usize = 4;
+/// Number of sequence values reserved at a time.
+const DRAWN: u64 = 1000;
+
+/// Where a column of the new row comes from.
+pub enum Source {
+    /// A column of the old row.
+    Column(usize),
+    /// The old row's column at this position, converted by a function.
+    Mapped(usize, Mapping),
+    /// An expression over the old row.
+    Computed(Arc<Expression>),
+    /// The next value of a sequence.
+    Drawn(Sequence),
+    /// A new row id.
+    RowId,
+}
+
+/// A function that converts a column's old value to its new value during a table rewrite.
+pub type Mapping = Arc<dyn Fn(&Datum) -> SqlResult<Datum> + Send + Sync>;
+
+/// A description of how to rewrite a table's rows.
+pub struct Rewrite {
+    /// The table's descriptor after the rewrite. Its storage id (key prefix) is assigned when the rewrite runs.
+    pub new: TableDescriptor,
+    /// The source of each new column.
+    pub sources: Vec<Source>,
+    /// The CHECK constraints to validate on the new rows.
+    pub checks: Vec<Check>,
+}
+
+impl Rewrite {
+    /// Returns each function that converts a column of `old`, with the oid of that column's type.
+    fn mappings(&self, old: &TableDescriptor) -> Vec<(u32, Mapping)> {
+        let mapping = |source: &Source| match source {
+            Source::Mapped(at, map) => Some((old.columns[*at].column_type.pg_type.oid(), Arc::clone(map))),
+            _ => None,
+        };
+        self.sources.iter().filter_map(mapping).collect()
+    }
+
+    /// Returns whether snapshots taken before the rewrite still see the table's rows. If the rewrite computes new
+    /// values, they see an empty table instead, as in PostgreSQL.
+    fn keeps_visibility(&self) -> bool {
+        !self.sources.iter().any(|source| matches!(source, Source::Computed(_) | Source::Drawn(_)))
+    }
+}
+
+/// Converts the value that the column `old` has in rows that were stored before it was added. Returns it in the stored
+/// form of the column `new`.
+pub(crate) fn missing_value(
+    old: &ColumnDescriptor,
+    new: &ColumnDescriptor,
+    source: &Source,
+) -> SqlResult<Option<Bytes>> {
+    match (&old.missing, source) {
+        (Some(stored), Source::Mapped(_, map)) => Ok(Some(alone(new, &map(&value_of(stored, old.column_type)?)?))),
+        (stored, _) => Ok(stored.clone()),
+    }
+}
+
+/// The postponed ACCESS EXCLUSIVE lock of an online table rewrite. It is taken only when nearly all rows are copied.
+pub struct LateLock {
+    pub tables: Arc<TableLocks>,
+    pub fence: Arc<SchemaFence>,
+    pub txn: Txn,
+    pub ask: TableLockRequest,
+}
+
+impl LateLock {
+    async fn take(&self, gateway: &Gateway, table: u32) -> SqlResult<()> {
+        let wanted = (table, Mode::AccessExclusive);
+        self.fence.wants(Some(wanted));
+        self.tables.take((&self.txn, gateway.client().begin().await?), &self.fence, wanted, &self.ask).await?;
+        Ok(())
+    }
+}
+
+/// Rewrites the table `old`: copies its converted rows, and puts the new descriptor into `pending`. Fails with 23502,
+/// 23505 or 23514 if a row violates a NOT NULL, unique or CHECK constraint.
+pub async fn rewrite(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    old: &Table,
+    mut rewrite: Rewrite,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let reader = transaction.reader(gateway, &[old]).await?;
+    transaction.txn.iter().for_each(|txn| reader.set_writer_id(txn.writer_id()));
+    let storage_id = gateway.new_ids(1).await?;
+    rewrite.new.reset_storage(storage_id);
+    if rewrite.keeps_visibility() {
+        rewrite.new.annotate(AnnotationKind::Origin, WHOLE, Some(old.origin().to_string()));
+        pending.copied.push(old.storage_id);
+    }
+    for (at, _) in rewrite.sources.iter().enumerate().filter(|(_, source)| matches!(source, Source::Mapped(..))) {
+        rewrite.new.annotate(AnnotationKind::Conversion, rewrite.new.columns[at].id, Some(storage_id.to_string()));
+    }
+    let mappings = rewrite.mappings(old);
+    transaction.backend.begins_progress("ALTER TABLE", old.id, 0);
+    let mut copier =
+        Copier::new((gateway, &transaction.backend), old, rewrite, transaction.settings.clone(), transaction.evaluator);
+    let copied = async {
+        copier.copy(&reader).await?;
+        gateway.statistics().follow_rewrite(old, &copier.target.table).await?;
+        table::statistics::column::convert(gateway.client(), old, storage_id, &mappings).await?;
+        if let Some(lock) = &transaction.late_lock {
+            copier.follow(reader, lock).await?;
+        }
+        for index in &copier.target.table.indexes {
+            crate::constraint::validate::unique(gateway, &copier.target.table, index).await?;
+        }
+        if copier.target.table.has_exclusion() {
+            let txn = gateway.client().begin().await?;
+            crate::constraint::exclusion::validate(&txn, &pending.catalog, (&copier.target, None), transaction).await?;
+        }
+        Ok(())
+    };
+    let copied = transaction.guard.run(Box::pin(copied)).await;
+    transaction.late_lock.iter().for_each(|lock| lock.fence.wants(None));
+    match copied {
+        Ok(()) => {
+            pending.replace_storage(old.storage_id, copier.target.table);
+            Ok(())
+        }
+        Err(error) => {
+            gateway.collect(vec![storage_id]);
+            Err(error)
+        }
+    }
+}
+
+/// Copies a table's rows, converted to the new definition, to the key prefix of the table's new descriptor.
+pub(crate) struct Copier<'a> {
+    gateway: &'a Gateway,
+    backend: &'a Backend,
+    old: &'a TableDescriptor,
+    from: TableCodec,
+    target: Target,
+    sources: Vec<Source>,
+    settings: FormatSettings,
+    evaluator: SharedEvaluator<'a>,
+    /// For each column of the new table, a stack of the sequence values that were reserved for it but not used yet.
+    drawn: Vec<Vec<i64>>,
+    /// Whether the copy of a row has the original's `xmin`, because PostgreSQL would not have rewritten the table.
+    keeps_xmin: bool,
+}
+
+impl<'a> Copier<'a> {
+    pub(crate) fn new(
+        (gateway, backend): (&'a Gateway, &'a Backend),
+        old: &'a TableDescriptor,
+        rewrite: Rewrite,
+        settings: FormatSettings,
+        evaluator: SharedEvaluator<'a>,
+    ) -> Self {
+        let keeps_visibility = rewrite.keeps_visibility();
+        let Rewrite { new, sources, checks } = rewrite;
+        let (from, target) = (TableCodec::new(old), Target::for_rewrite(Arc::new(new), checks));
+        let drawn = vec![Vec::new(); sources.len()];
+        Copier {
+            gateway,
+            backend,
+            old,
+            from,
+            target,
+            sources,
+            settings,
+            evaluator,
+            drawn,
+            keeps_xmin: keeps_visibility,
+        }
+    }
+
+    /// Copies all rows of a snapshot.
+    pub(crate) async fn copy(&mut self, reader: &Txn) -> SqlResult<()> {
+        let client = self.gateway.client();
+        let mut writer = self.writer(Xmin::of_writer(reader));
+        let mut scan = reader.scan(ScanOptions { range: self.old.rows(), ..Default::default() });
+        while let Some(page) = scan.next_page().await? {
+            self.copy_rows(&mut writer, &page.rows).await?;
+        }
+        for (source, left) in self.sources.iter().zip(&self.drawn) {
+            // If the sequence was created together with the new column, no other transaction can have used it. So
+            // rewind the sequence to its first unused value, to avoid a gap.
+            if let (Source::Drawn(sequence), Some(next)) = (source, left.last())
+                && !sequence.published
+            {
+                store::set_value(client, sequence, *next, false).await?;
+            }
+        }
+        writer.finish().await.map_err(not_created)
+    }
+
+    /// Returns a writer for [`Copier::copy_rows`]. Rows that do not keep their own `xmin` get this one.
+    pub(crate) fn writer(&self, xmin: Xmin) -> BulkWriter {
+        let space = self.gateway.spill_space(self.backend);
+        BulkWriter::new(self.gateway.client().clone(), self.target.clone(), xmin, &space)
+    }
+
+    /// Converts the stored keys and values of some rows of the old table, and adds them to `writer`.
+    pub(crate) async fn copy_rows(&mut self, writer: &mut BulkWriter, rows: &[(Bytes, Bytes)]) -> SqlResult<()> {
+        if !rows.is_empty() {
+            self.note().await?;
+        }
+        for (key, value) in rows {
+            let made = self.converted(key, value).await?;
+            if self.keeps_xmin {
+                writer.set_xmin(Xmin::of_row(value)?);
+            }
+            writer.push(&made, &self.evaluator).await.map_err(not_created)?;
+        }
+        self.backend.progresses(rows.len(), 0);
+        Ok(())
+    }
+
+    /// Like [`Copier::copy_rows`], but leaves out the rows that lie outside the bound of `partition` once converted.
+    /// Returns the number of the others.
+    pub(crate) async fn copy_rows_within(
+        &mut self,
+        partition: &Target,
+        writer: &mut BulkWriter,
+        rows: &[(Bytes, Bytes)],
+    ) -> SqlResult<usize> {
+        let mut within = Vec::new();
+        for (key, value) in rows {
+            let made = self.converted(key, value).await?;
+            if partition.is_within_bound(&made, &self.evaluator)? {
+                within.push((key.clone(), value.clone()));
+            }
+        }
+        self.copy_rows(writer, &within).await?;
+        Ok(within.len())
+    }
+
+    /// Records the key range of the rewritten table for cleanup, so that it is deleted if this node dies. Must be
+    /// called before the first row is written there.
+    async fn note(&self) -> SqlResult<()> {
+        let filled = garbage::Garbage::Storage(self.target.table.storage_id);
+        self.gateway.note_garbage(filled).await
+    }
+
+    /// Completes an online rewrite whose rows were copied at the snapshot `copied`. Catches up with concurrent writes,
+    /// then locks the table and copies the last changes.
+    async fn follow(&mut self, mut copied: Txn, lock: &LateLock) -> SqlResult<()> {
+        self.note().await?;
+        for _ in 0..MAX_ROUNDS {
+            if self.catch_up(&mut copied).await? < CATCH_UP_ROWS {
+                break;
+            }
+        }
+        lock.take(self.gateway, self.old.id).await?;
+        if !self.gateway.plant().has(Planted::SkipLastCatchUp) {
+            self.catch_up(&mut copied).await?;
+        }
+        Ok(())
+    }
+
+    /// Updates the rewritten table with the rows that have changed since the snapshot `copied`, and replaces `copied`
+    /// with the current snapshot. Returns the number of changed keys.
+    async fn catch_up(&mut self, copied: &mut Txn) -> SqlResult<usize> {
+        let client = self.gateway.client();
+        let (now, mut keys) = (client.begin().await?, Vec::new());
+        let mut scan = now.changed_since(copied, self.old.rows()).await?;
+        while let Some(page) = scan.next_page().await? {
+            keys.extend(page.rows.into_iter().map(|(key, _)| key));
+            if keys.len() > MAX_CHANGED {
+                let message = format!("too many rows of \"{}\" changed while the table was copied", self.old.name);
+                return Err(SqlError::new(SqlState::OBJECT_IN_USE, message)
+                    .with_hint("In a transaction block the statement locks the table first."));
+            }
+        }
+        // Delete all old versions before inserting any new one, because rows may have swapped unique values.
+        for keys in keys.chunks(CATCH_UP_ROWS) {
+            let before = keys.iter().zip(copied.get_many(keys).await?).filter_map(|(key, value)| value.map(|_| key));
+            let copies = before.map(|key| self.new_key(key)).collect::<SqlResult<Vec<Bytes>>>()?;
+            let (txn, mut gone) = (client.begin().await?, Vec::new());
+            for (key, value) in copies.iter().zip(txn.get_many(&copies).await?) {
+                let value = value.ok_or_else(|| SqlError::internal("a copied row is missing"))?;
+                gone.push(Change {
+                    old_key: key.clone(),
+                    old: Vec::new(),
+                    row: self.target.codec.decode(key, &value)?,
+                });
+            }
+            self.target.delete(&txn, &gone, self.options(ConflictCheck::AtCommit)).await?;
+            commit(&txn).await?;
+        }
+        for keys in keys.chunks(CATCH_UP_ROWS) {
+            let mut rows = Vec::new();
+            for (key, value) in keys.iter().zip(now.get_many(keys).await?) {
+                if let Some(value) = value {
+                    rows.push(self.converted(key, &value).await?);
+                }
+            }
+            let txn = client.begin().await?;
+            self.target.insert(&txn, &rows, self.options(ConflictCheck::Read)).await.map_err(not_created)?;
+            commit(&txn).await?;
+        }
+        *copied = now;
+        Ok(keys.len())
+    }
+
+    fn options<'b>(&'b self, conflict_check: ConflictCheck<'b>) -> WriteOptions<'b> {
+        WriteOptions { conflict_check, settings: &self.settings, plant: self.gateway.plant() }
+    }
+
+    /// Returns a row's key in the rewritten table, given its key in the old table. The new key must be computable from
+    /// the old key's columns alone.
+    fn new_key(&self, old_key: &[u8]) -> SqlResult<Bytes> {
+        let row = self.from.decode_key(old_key)?;
+        let values = self.target.table.key.iter().map(|at| self.computed(&self.sources[*at], &row));
+        self.target.codec.key_of(&values.collect::<SqlResult<Vec<_>>>()?)
+    }
+
+    fn computed(&self, source: &Source, row: &[Datum]) -> SqlResult<Datum> {
+        match source {
+            Source::Column(at) => Ok(row[*at].clone()),
+            Source::Mapped(at, map) => map(&row[*at]),
+            Source::Computed(expression) => expression.eval(row, &self.evaluator),
+            Source::Drawn(_) | Source::RowId => Err(SqlError::internal("a drawn value was to be computed")),
+        }
+    }
+
+    /// Decodes a stored row and converts it to the new form.
+    async fn converted(&mut self, key: &[u8], value: &Bytes) -> SqlResult<Vec<Datum>> {
+        let (row, mut made) = (self.from.decode(key, value)?, Vec::with_capacity(self.sources.len()));
+        for (at, source) in self.sources.iter().enumerate() {
+            made.push(match source {
+                Source::Drawn(sequence) => next_of(self.gateway.client(), sequence, &mut self.drawn[at]).await?,
+                Source::RowId => Datum::Int8(self.gateway.row_ids().next().await?),
+                source => self.computed(source, &row)?,
+            });
+        }
+        Ok(made)
+    }
+}
+
+/// Commits a batch of writes to the rewritten table. An unknown commit outcome is reported as 40001, because the failed
+/// statement discards the rewritten table either way.
+async fn commit(txn: &Txn) -> SqlResult<()> {
+    store::commit(txn).await.map(drop).map_err(|error| match SqlError::from(error) {
+        error if error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN => {
+            SqlError::serialization(error.message.clone())
+        }
+        error => error,
+    })
+}
+
+async fn next_of(client: &kv::Client, sequence: &Sequence, drawn: &mut Vec<i64>) -> SqlResult<Datum> {
+    if drawn.is_empty() {
+        *drawn = store::reserve(client, sequence, DRAWN).await?.values().collect();
+        drawn.reverse();
+    }
+    let value = drawn.pop().ok_or_else(|| SqlError::internal("a sequence gave no value"))?;
+    Ok(match sequence.pg_type {
+        catalog::types::PgType::Int2 => Datum::Int2(value as i16),
+        catalog::types::PgType::Int4 => Datum::Int4(value as i32),
+        _ => Datum::Int8(value),
+    })
+}
+
+/// Rewrites a table with unchanged rows, so that all of its keys are computed anew.
+pub async fn rebuild_keys(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    name: &catalog::name::RelationName,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let old = Arc::clone(pending.catalog.relation(name)?);
+    let new = TableDescriptor { version: old.version + 1, ..TableDescriptor::clone(&old) };
+    let change = Rewrite { new, sources: (0..old.columns.len()).map(Source::Column).collect(), checks: Vec::new() };
+    rewrite(gateway, pending, &old, change, transaction).await
+}

@@ -1,0 +1,112 @@
+//! Decides which tables an ALTER TABLE rewrites by PostgreSQL's rules, for the event `table_rewrite`. Pure logic,
+//! without I/O.
+
+use catalog::{CatalogSnapshot, Table, analyzer_catalog, types::ColumnType};
+use pg::{
+    SessionSnapshot, Zone,
+    ddl::{AlterAction, ColumnAction, ColumnDefinition, ColumnValue, ExpressionForm, Hint},
+    oid,
+};
+
+use crate::{object, type_name};
+
+/// The bits of `pg_event_trigger_table_rewrite_reason()`.
+const PERSISTENCE: i32 = 1;
+const DEFAULT_VALUE: i32 = 2;
+const COLUMN_TYPE: i32 = 4;
+
+/// Returns the oid of each table that these subcommands rewrite, with the reasons. They apply to `table`, and unless
+/// `only` to its descendants. `zone` is the session's time zone.
+pub fn of(
+    catalog: &CatalogSnapshot,
+    (table, only): (&Table, bool),
+    actions: &[AlterAction],
+    facts: &SessionSnapshot,
+    zone: &Zone,
+) -> Vec<(u32, i32)> {
+    // Six-month steps from 1970 on meet any daylight saving time.
+    let is_utc = (0..128).all(|step| zone.offset_at(step * 182 * 86_400) == 0);
+    let reason = |action: &AlterAction| match action {
+        AlterAction::Hint(Hint::Unlogged(unlogged)) if *unlogged == table.is_publishable() => PERSISTENCE,
+        AlterAction::AddColumn { column, .. }
+            if table.position(&column.name).is_none() && is_computed(catalog, column, facts) =>
+        {
+            DEFAULT_VALUE
+        }
+        AlterAction::AlterColumn(name, change) if converts_values(catalog, (table, name.as_str()), change, is_utc) => {
+            COLUMN_TYPE
+        }
+        _ => 0,
+    };
+    let reasons = actions.iter().fold(0, |all, action| all | reason(action));
+    let members = if only { vec![table] } else { catalog.descendants(table.id) };
+    let stored = members.into_iter().filter(|member| member.family.partitioned_by.is_none());
+    let own = stored
+        .map(|member| (member.address().oid, if member.id == table.id { reasons } else { reasons & !PERSISTENCE }));
+    own.filter(|(_, reasons)| *reasons != 0).collect()
+}
+
+/// Returns true if the value of a new column must be computed or checked for each row.
+fn is_computed(catalog: &CatalogSnapshot, column: &ColumnDefinition, facts: &SessionSnapshot) -> bool {
+    let of = column.type_name.as_ref().and_then(|name| type_name::resolve(name, catalog).ok());
+    let is_volatile = |expression: &str| {
+        let query = format!("SELECT {expression}");
+        let (parsed, names) = (object::parsed(&query).ok()?, analyzer_catalog::of(&query, catalog).ok()?);
+        let statement = pg::Statement::new(&parsed, names, &[], false, facts).ok()?;
+        statement.recall_functions();
+        let of_defaults = pg::tree::default_argument_volatility(&statement.query().targets.first()?.expr);
+        Some(statement.is_volatile() || of_defaults == pg::tree::Volatility::Volatile)
+    };
+    match &column.value {
+        _ if of.is_some_and(|of| pg::types::has_constraints(of.pg_type.oid())) => true,
+        None => of.is_some_and(|of| has_volatile_default(of, catalog)),
+        Some(ColumnValue::Default(expression)) => is_volatile(&expression.text) == Some(true),
+        Some(_) => true,
+    }
+}
+
+/// Returns true for a domain whose default is volatile.
+fn has_volatile_default(column_type: ColumnType, catalog: &CatalogSnapshot) -> bool {
+    let (column, callable) =
+        (catalog::ColumnDescriptor::new(1, "value", column_type), catalog.callable(["DEFAULT"].into_iter()));
+    pg::types::is_domain(column_type.pg_type.oid())
+        && table::expression::Expression::default("DEFAULT", &column, &callable).is_ok_and(|own| own.is_volatile())
+}
+
+fn converts_values(
+    catalog: &CatalogSnapshot,
+    (table, name): (&Table, &str),
+    change: &ColumnAction,
+    is_utc: bool,
+) -> bool {
+    let ColumnAction::SetType { type_name: written, using, .. } = change else { return false };
+    let (Some(at), Ok(to)) = (table.position(name), type_name::resolve(written, catalog)) else { return false };
+    let is_plain = using.as_ref().is_none_or(
+        |using| matches!(&using.form, ExpressionForm::Column(own) | ExpressionForm::ColumnCast(own) if own == name),
+    );
+    !is_plain || !keeps_bytes(table.columns[at].column_type, to, is_utc)
+}
+
+/// Returns true if every value of the type `from` is a value of the type `to` in PostgreSQL's stored form.
+pub(crate) fn keeps_bytes(from: ColumnType, to: ColumnType, is_utc: bool) -> bool {
+    const MAX_PRECISION: i32 = 6;
+    let ((old, old_mod), new, new_mod) =
+        (pg::types::below_domains(from.pg_type.oid(), from.type_mod), to.pg_type.oid(), to.type_mod);
+    let is_coercible = match (old, new) {
+        (oid::VARCHAR | oid::TEXT | oid::XML, oid::VARCHAR | oid::TEXT)
+        | (oid::CIDR, oid::INET)
+        | (oid::BIT, oid::VARBIT) => true,
+        (oid::TIMESTAMP, oid::TIMESTAMPTZ) | (oid::TIMESTAMPTZ, oid::TIMESTAMP) => is_utc,
+        _ => old == new,
+    };
+    let is_wider = old == new && old_mod >= 0 && new_mod >= old_mod;
+    let takes_all = match new {
+        _ if new_mod < 0 || (old, old_mod) == (new, new_mod) => true,
+        // The low half of the modifier is the scale, and the high half the precision.
+        oid::NUMERIC => is_wider && (new_mod - old_mod) & 0xffff == 0,
+        oid::VARCHAR | oid::VARBIT => is_wider,
+        oid::TIME | oid::TIMETZ | oid::TIMESTAMP | oid::TIMESTAMPTZ => is_wider || new_mod == MAX_PRECISION,
+        _ => false,
+    };
+    from == to || (is_coercible && takes_all)
+}

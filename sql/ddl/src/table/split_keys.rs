@@ -1,0 +1,285 @@
+//! Computes the split keys of a SPLIT clause for a table or an index. Pure logic, without I/O.
+
+use bytes::Bytes;
+use catalog::{
+    ColumnDescriptor, TableDescriptor,
+    descriptor::IndexEntryKind,
+    error::{SqlError, SqlResult, SqlState},
+    types::{Datum, PgType},
+};
+use proto::{KeyRange, keyspace};
+use sqlparser::ast::Expr;
+use syntax::{
+    scalar::{Compiler, Env, StatementInputs},
+    split_points::SplitPoints,
+};
+use table::codec::{IndexCodec, KeyForm, TableCodec};
+
+/// Maximum number of regions that one SPLIT clause may ask for. Regions are costly, because each is a Raft group.
+pub const REGIONS_AT_MOST: usize = 500;
+
+/// The split keys of a SPLIT clause, with an optional notice.
+pub struct Keys {
+    /// The split keys, unordered.
+    pub keys: Vec<Bytes>,
+    /// A remark about the chosen split points, which is sent to the client as a NOTICE.
+    pub remark: Option<&'static str>,
+}
+
+/// The index to split, which may be the primary key.
+struct SplitIndex {
+    /// The index's key columns. For an expression index, each column's name is the text of its expression.
+    columns: Vec<ColumnDescriptor>,
+    encoding: Encoding,
+    /// The index's key range. SPLIT INTO also splits at both of its ends, so that the regions hold only this index.
+    range: KeyRange,
+    /// The first key of each hash shard; empty without shards.
+    shard_starts: Vec<Bytes>,
+}
+
+fn shard_starts(form: &KeyForm) -> Vec<Bytes> {
+    let shards = form.shards().spread(&form.range());
+    shards.into_iter().filter(|_| form.shards().is_sharded()).map(|shard| shard.start).collect()
+}
+
+enum Encoding {
+    Rows(TableCodec),
+    Entries(IndexCodec),
+}
+
+impl SplitIndex {
+    /// Looks up the table's secondary index `name`. If there is none, returns the primary key.
+    fn of(table: &TableDescriptor, name: Option<&str>) -> SqlResult<SplitIndex> {
+        let secondary = |columns, codec: IndexCodec| {
+            let (range, shard_starts) = (codec.form().range(), shard_starts(codec.form()));
+            codec.check().map(|()| SplitIndex { columns, range, shard_starts, encoding: Encoding::Entries(codec) })
+        };
+        if let Some(index) = table.indexes.iter().find(|index| Some(&*index.name) == name) {
+            let columns = index.columns.iter().map(|column| table.columns[column.at].clone());
+            return secondary(columns.collect(), IndexCodec::new(table, index));
+        }
+        if let Some(index) = table.expression_indexes.iter().find(|index| Some(&*index.name) == name) {
+            if index.entries != IndexEntryKind::Values {
+                return Err(SqlError::unsupported(format!("SPLIT of a {} index", index.method())).with_hint(
+                    "Its entries are not ordered by the values of its keys. PD splits it by size and load.",
+                ));
+            }
+            let codec = IndexCodec::of_expressions(table, index);
+            let keys = index.keys.iter().enumerate();
+            let columns = keys
+                .map(|(at, key)| ColumnDescriptor::new(0, &key.expr, codec.key_type(at).unwrap_or(key.column_type)));
+            return secondary(columns.collect(), codec);
+        }
+        if table.primary_key.is_none() {
+            return Err(invalid(format!("table \"{}\" has no primary key to split by", table.name))
+                .with_hint("Its hidden row ids grow: there is nothing to spread before there are rows."));
+        }
+        Ok(SplitIndex {
+            columns: table.key.iter().map(|at| table.columns[*at].clone()).collect(),
+            encoding: Encoding::Rows(TableCodec::new(table)),
+            range: keyspace::table_range(keyspace::SQL_KEYSPACE, table.storage_id),
+            shard_starts: shard_starts(&KeyForm::primary(table)),
+        })
+    }
+
+    /// Returns the key prefix for these values of the leading columns.
+    fn key_of(&self, values: Vec<Datum>) -> SqlResult<Bytes> {
+        match &self.encoding {
+            Encoding::Rows(codec) => codec.key_of(&values),
+            Encoding::Entries(codec) => codec.prefix_of(values),
+        }
+    }
+}
+
+/// Returns the split keys of a clause for the table's `index`, or for its primary key. Fails with 22023 for an
+/// impossible split, 22004 for NULL, 42804 or similar for a value of another type, and 0A000 for an unordered index.
+pub fn keys(table: &TableDescriptor, index: Option<&str>, borders: &SplitPoints, env: &Env<'_>) -> SqlResult<Keys> {
+    let index = SplitIndex::of(table, index)?;
+    match borders {
+        SplitPoints::Values(rows) => at_values(&index, rows, env),
+        SplitPoints::Into { regions, between } => into_regions(&index, *regions, between.as_deref(), env),
+    }
+}
+
+fn invalid(message: impl Into<String>) -> SqlError {
+    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
+}
+
+fn value(expr: &Expr, column: &ColumnDescriptor, env: &Env<'_>) -> SqlResult<Datum> {
+    let compiled = Compiler::new(StatementInputs::default()).assigned(expr, column.column_type, &column.name);
+    let scalar = compiled.map_err(|refusal| refusal.into_error(format_args!("the border {expr}")))?;
+    match scalar.eval(env)? {
+        Datum::Null => {
+            let message = format!("a border of column \"{}\" must not be null", column.name);
+            Err(SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, message))
+        }
+        datum => Ok(datum),
+    }
+}
+
+fn at_values(index: &SplitIndex, rows: &[Vec<Expr>], env: &Env<'_>) -> SqlResult<Keys> {
+    if rows.len() >= REGIONS_AT_MOST {
+        return Err(invalid(format!("{} borders, at most {} at a time", rows.len(), REGIONS_AT_MOST - 1)));
+    }
+    let columns = &index.columns;
+    let key = |row: &Vec<Expr>| {
+        if row.len() > columns.len() {
+            let (values, columns) = (row.len(), columns.len());
+            return Err(SqlError::syntax(format!("a border of {values} values for a key of {columns} columns")));
+        }
+        let values = row.iter().zip(columns).map(|(expr, column)| value(expr, column, env));
+        index.key_of(values.collect::<SqlResult<_>>()?)
+    };
+    Ok(Keys { keys: rows.iter().map(key).collect::<SqlResult<_>>()?, remark: None })
+}
+
+fn into_regions(index: &SplitIndex, regions: u64, between: Option<&(Expr, Expr)>, env: &Env<'_>) -> SqlResult<Keys> {
+    let count = usize::try_from(regions).unwrap_or(usize::MAX);
+    if !(1..=REGIONS_AT_MOST).contains(&count) {
+        return Err(invalid(format!("{regions} regions: 1 to {REGIONS_AT_MOST} can be made at a time")));
+    }
+    if let shards @ 1.. = index.shard_starts.len() {
+        if between.is_some() || count > shards {
+            let message =
+                format!("an index with {shards} hash shards is split into 1 to {shards} regions, without BETWEEN");
+            return Err(invalid(message));
+        }
+        let inner = (1..count).map(|n| index.shard_starts[n * shards / count].clone());
+        return Ok(Keys {
+            keys: inner.chain([index.range.start.clone(), index.range.end.clone()]).collect(),
+            remark: None,
+        });
+    }
+    let first = &index.columns[0];
+    let spread = IntegerDomain::of(first)?;
+    let (low, high) = match between {
+        Some((low, high)) => {
+            let number = |expr| value(expr, first, env).map(|datum| spread.number(&datum));
+            (number(low)?, number(high)?)
+        }
+        None => spread.range(),
+    };
+    // The range includes both ends.
+    let values = high.checked_sub(low).map_or(0, |last| last.saturating_add(1));
+    let regions = u128::from(regions);
+    if values < regions {
+        return Err(invalid(format!("there are no {regions} values of \"{}\" between the two", first.name)));
+    }
+    let step = |n: u128| low + values / regions * n + values % regions * n / regions;
+    let inner = (1..regions).map(|n| index.key_of(vec![spread.datum(step(n))]));
+    let mut keys = inner.collect::<SqlResult<Vec<_>>>()?;
+    keys.extend([index.range.start.clone(), index.range.end.clone()]);
+    let remark = (between.is_none() && spread != IntegerDomain::Uuid).then_some(
+        "the regions share all values of the key's type: SPLIT INTO n BETWEEN low AND high spreads those that are used",
+    );
+    Ok(Keys { keys, remark })
+}
+
+/// The key types that SPLIT INTO can divide evenly. Their values map to unsigned numbers, the smallest to 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum IntegerDomain {
+    Int2,
+    Int4,
+    Int8,
+    Uuid,
+}
+
+impl IntegerDomain {
+    fn of(column: &ColumnDescriptor) -> SqlResult<IntegerDomain> {
+        Ok(match column.column_type.pg_type {
+            PgType::Int2 => IntegerDomain::Int2,
+            PgType::Int4 => IntegerDomain::Int4,
+            PgType::Int8 => IntegerDomain::Int8,
+            PgType::Uuid => IntegerDomain::Uuid,
+            _ => {
+                let message = format!("SPLIT INTO by column \"{}\", which is neither integer nor uuid,", column.name);
+                return Err(SqlError::unsupported(message).with_hint("SPLIT AT VALUES names the borders."));
+            }
+        })
+    }
+
+    /// Returns the smallest and largest value of the type, mapped to unsigned numbers: 0 and 65535 for `int2`.
+    fn range(self) -> (u128, u128) {
+        match self {
+            IntegerDomain::Int2 => (0, u16::MAX.into()),
+            IntegerDomain::Int4 => (0, u32::MAX.into()),
+            IntegerDomain::Int8 => (0, u64::MAX.into()),
+            IntegerDomain::Uuid => (0, u128::MAX),
+        }
+    }
+
+    fn number(self, datum: &Datum) -> u128 {
+        let shifted = |value: i64, least: i64| (i128::from(value) - i128::from(least)) as u128;
+        match datum {
+            Datum::Int2(v) => shifted((*v).into(), i16::MIN.into()),
+            Datum::Int4(v) => shifted((*v).into(), i32::MIN.into()),
+            Datum::Int8(v) => shifted(*v, i64::MIN),
+            Datum::Uuid(v) => u128::from_be_bytes(*v),
+            other => unreachable!("{self:?} and {other:?}: the value was cast to the column's type"),
+        }
+    }
+
+    fn datum(self, number: u128) -> Datum {
+        let back = |least: i64| (number as i128 + i128::from(least)) as i64;
+        match self {
+            IntegerDomain::Int2 => Datum::Int2(back(i16::MIN.into()) as i16),
+            IntegerDomain::Int4 => Datum::Int4(back(i32::MIN.into()) as i32),
+            IntegerDomain::Int8 => Datum::Int8(back(i64::MIN)),
+            IntegerDomain::Uuid => Datum::Uuid(number.to_be_bytes()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::table::create_table;
+    use catalog::types::FormatSettings;
+    use syntax::split_points::Target;
+
+    /// Returns the values of the first column at which a CREATE TABLE … SPLIT splits, and whether it raises a notice.
+    /// The splits at the table's start and end are left out.
+    fn borders(sql: &str) -> SqlResult<(Vec<Datum>, bool)> {
+        let Some(split) = syntax::split_points::parse(sql, "postgres")? else { panic!("{sql}") };
+        let Target::Create(create) = &split.target else { panic!("{sql}") };
+        let table = create_table::described(create, &catalog::CatalogSnapshot::default())?;
+        let settings = FormatSettings::default();
+        let found = keys(&table, None, &split.borders, &Env { row: &[], params: &[], now_us: 0, settings: &settings })?;
+        let codec = TableCodec::new(&table);
+        let inner = found.keys.iter().filter(|key| key.len() > keyspace::PREFIX_LEN);
+        let values = inner.map(|key| codec.decode_key(key).map(|row| row[0].clone()));
+        Ok((values.collect::<SqlResult<_>>()?, found.remark.is_some()))
+    }
+
+    #[test]
+    fn regions_get_as_many_values_each() {
+        let ints = |sql: &str| borders(sql).expect(sql);
+        let (found, remark) = ints("CREATE TABLE t (a int PRIMARY KEY) SPLIT INTO 4 BETWEEN 0 AND 999");
+        assert_eq!((found, remark), (vec![Datum::Int4(250), Datum::Int4(500), Datum::Int4(750)], false));
+        let (found, remark) = ints("CREATE TABLE t (a bigint PRIMARY KEY) SPLIT INTO 2");
+        assert_eq!((found, remark), (vec![Datum::Int8(0)], true));
+        let (found, remark) = ints("CREATE TABLE t (a uuid PRIMARY KEY, b int) SPLIT INTO 2");
+        assert!(matches!(&found[..], [Datum::Uuid(half)] if half[..2] == [0x7f, 0xff]) && !remark, "{found:?}");
+        assert_eq!(ints("CREATE TABLE t (a int2 PRIMARY KEY) SPLIT INTO 1").0, []);
+        let (found, _) = ints("CREATE TABLE t (a int PRIMARY KEY) SPLIT AT VALUES (7), (-1 - 1)");
+        assert_eq!(found, [Datum::Int4(7), Datum::Int4(-2)]);
+    }
+
+    #[test]
+    fn what_cannot_be_is_refused() {
+        for (sql, state) in [
+            ("CREATE TABLE t (a int PRIMARY KEY) SPLIT INTO 0", SqlState::INVALID_PARAMETER_VALUE),
+            ("CREATE TABLE t (a int PRIMARY KEY) SPLIT INTO 501", SqlState::INVALID_PARAMETER_VALUE),
+            ("CREATE TABLE t (a int PRIMARY KEY) SPLIT INTO 9 BETWEEN 1 AND 3", SqlState::INVALID_PARAMETER_VALUE),
+            ("CREATE TABLE t (a int PRIMARY KEY) SPLIT INTO 2 BETWEEN 3 AND 1", SqlState::INVALID_PARAMETER_VALUE),
+            ("CREATE TABLE t (a int) SPLIT INTO 2", SqlState::INVALID_PARAMETER_VALUE),
+            ("CREATE TABLE t (a text PRIMARY KEY) SPLIT INTO 2", SqlState::FEATURE_NOT_SUPPORTED),
+            ("CREATE TABLE t (a int PRIMARY KEY) SPLIT AT VALUES (1, 2)", SqlState::SYNTAX_ERROR),
+            ("CREATE TABLE t (a int PRIMARY KEY) SPLIT AT VALUES (NULL)", SqlState::NULL_VALUE_NOT_ALLOWED),
+            ("CREATE TABLE t (a int PRIMARY KEY) SPLIT AT VALUES ('x')", SqlState::INVALID_TEXT_REPRESENTATION),
+            ("CREATE TABLE t (a int PRIMARY KEY) SPLIT AT VALUES (99999999999)", SqlState::NUMERIC_VALUE_OUT_OF_RANGE),
+        ] {
+            assert_eq!(borders(sql).expect_err(sql).sqlstate, state, "{sql}");
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! Typed tables, whose columns are the attributes of a composite type: CREATE TABLE … OF, and ALTER TABLE … OF.
+
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use catalog::{
+    CatalogSnapshot, Table, TableDescriptor,
+    access::Securable,
+    analyzer_catalog,
+    annotation::{AnnotationKind, WHOLE},
+    error::{SqlError, SqlResult, SqlState},
+    table_locks::Mode,
+};
+use pg::{
+    ObjectKind,
+    ddl::{AlterAction, ColumnAction, ColumnDefinition, CreateTable, RelationName, TypeName},
+    oids::object_of,
+};
+
+use super::alter_table;
+use crate::{PendingDdl, constraint::foreign_key, partition::DdlScope, type_name};
+
+fn wrong_kind<T>(message: impl Into<String>) -> SqlResult<T> {
+    Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message.into()))
+}
+
+/// Returns the oid of a type made by CREATE TYPE … AS. Fails with 42704 if it is unknown, and with 42809 for any other
+/// type.
+fn resolve(name: &RelationName, catalog: &CatalogSnapshot) -> SqlResult<u32> {
+    let named = TypeName::Named { name: name.clone(), modifiers: Vec::new(), is_array: false };
+    let oid = type_name::resolve(&named, catalog)?.pg_type.oid();
+    match object_of(oid).is_some() && pg::types::row(oid).is_some_and(|row| row.kind == b'c') {
+        true => Ok(oid),
+        false => wrong_kind(format!("type {name} is not a composite type")),
+    }
+}
+
+/// Returns the name, type and type modifier of each attribute of the composite type with this oid.
+fn attributes(oid: u32, catalog: &CatalogSnapshot) -> SqlResult<Vec<(String, u32, i32)>> {
+    let id = object_of(oid).ok_or_else(|| SqlError::internal("a typed table has a built-in type"))?;
+    Ok(analyzer_catalog::about(id, catalog)?.attribute_definitions(id)?)
+}
+
+/// Returns `create` with a full definition for each attribute of its type, if it has one. Fails with 42703 or 42701 for
+/// the options of an unknown or a repeated column.
+pub(crate) fn with_columns<'a>(create: &'a CreateTable, catalog: &CatalogSnapshot) -> SqlResult<Cow<'a, CreateTable>> {
+    let Some(of) = &create.of_type else { return Ok(Cow::Borrowed(create)) };
+    let attributes = attributes(resolve(of, catalog)?, catalog)?;
+    for (at, ColumnDefinition { name, .. }) in create.columns.iter().enumerate() {
+        if attributes.iter().all(|(known, ..)| known != name) {
+            return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")));
+        }
+        if create.columns[..at].iter().any(|earlier| earlier.name == *name) {
+            let message = format!("column \"{name}\" specified more than once");
+            return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
+        }
+    }
+    let column = |(name, oid, type_mod): (String, u32, i32)| {
+        let options = create.columns.iter().find(|column| column.name == name).cloned().unwrap_or_default();
+        ColumnDefinition { name, type_name: Some(TypeName::Resolved(oid, type_mod)), collation: None, ..options }
+    };
+    Ok(Cow::Owned(CreateTable { columns: attributes.into_iter().map(column).collect(), ..create.clone() }))
+}
+
+/// Records that the table is of the type `of`, or of none. Fails like [`set_type`].
+pub(crate) fn annotate(
+    table: &mut TableDescriptor,
+    of: Option<&RelationName>,
+    catalog: &CatalogSnapshot,
+) -> SqlResult<()> {
+    let oid = of.map(|of| resolve(of, catalog)).transpose()?;
+    oid.map_or(Ok(()), |oid| check_columns(table, &attributes(oid, catalog)?))?;
+    table.annotate(AnnotationKind::OfType, WHOLE, oid.map(|oid| oid.to_string()));
+    Ok(())
+}
+
+/// Fails with 42804 unless the table's columns are exactly these attributes.
+fn check_columns(table: &TableDescriptor, attributes: &[(String, u32, i32)]) -> SqlResult<()> {
+    let mismatch = |message: String| Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
+    let mut columns = table.visible().map(|(_, column)| column);
+    for (name, oid, type_mod) in attributes {
+        let Some(column) = columns.next() else { return mismatch(format!("table is missing column \"{name}\"")) };
+        if column.name != *name {
+            return mismatch(format!("table has column \"{}\" where type requires \"{name}\"", column.name));
+        }
+        if (column.column_type.pg_type.oid(), column.column_type.type_mod) != (*oid, *type_mod) {
+            return mismatch(format!("table \"{}\" has different type for column \"{name}\"", table.name));
+        }
+    }
+    columns.next().map_or(Ok(()), |extra| mismatch(format!("table has extra column \"{}\"", extra.name)))
+}
+
+/// Runs ALTER TABLE … OF, or NOT OF. Fails with 42809 for a child table or a type that is not composite, and with 42804
+/// if the columns differ from the attributes.
+pub(crate) fn set_type(pending: &mut PendingDdl, table: &Table, of: Option<&RelationName>) -> SqlResult<()> {
+    match of {
+        None if table.family.of_type().is_none() => {
+            return wrong_kind(format!("\"{}\" is not a typed table", table.name));
+        }
+        Some(_) if !table.family.parents.is_empty() => return wrong_kind("typed tables cannot inherit"),
+        _ => {}
+    }
+    let mut new = foreign_key::next(table);
+    annotate(&mut new, of, &pending.catalog)?;
+    pending.put(Arc::new(new));
+    Ok(())
+}
+
+/// Fails with 42809 for a subcommand that would make a typed table differ from its type.
+pub(crate) fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) -> SqlResult<()> {
+    let is_typed = |table: &Table| table.family.of_type().is_some();
+    wrong_kind(match action {
+        AlterAction::Attach(other, _) if catalog.relation(other).is_ok_and(is_typed) => {
+            "cannot attach a typed table as partition"
+        }
+        _ if !is_typed(table) => return Ok(()),
+        AlterAction::AddColumn { .. } => "cannot add column to typed table",
+        AlterAction::DropColumn { .. } => "cannot drop column from typed table",
+        AlterAction::RenameColumn { .. } => "cannot rename column of typed table",
+        AlterAction::AlterColumn(_, ColumnAction::SetType { .. }) => "cannot alter column type of typed table",
+        AlterAction::Inherit(_) | AlterAction::NoInherit(_) => "cannot change inheritance of typed table",
+        _ => return Ok(()),
+    })
+}
+
+/// Returns the tables of the composite type with this object id.
+pub(crate) fn tables_of(catalog: &CatalogSnapshot, type_id: u32) -> Vec<Table> {
+    catalog.tables().filter(|table| table.family.of_type().and_then(object_of) == Some(type_id)).cloned().collect()
+}
+
+/// Returns the locks that a change of the attributes of a type needs on its tables and their descendants.
+pub(crate) fn locks(catalog: &CatalogSnapshot, type_id: u32) -> Vec<(u32, Mode)> {
+    let own =
+        tables_of(catalog, type_id).into_iter().filter(|table| catalog.check_owner(&Securable::table(table)).is_ok());
+    own.flat_map(|table| catalog.descendants(table.id)).map(|table| (table.id, Mode::AccessExclusive)).collect()
+}
+
+/// After ALTER TYPE has changed the attributes of `old`, changes the columns of its tables alike. Fails with 2BP01 if
+/// there are any and the statement lacks CASCADE.
+pub(crate) async fn follow(
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
+    (before, old): (&CatalogSnapshot, &catalog::Object),
+    cascade: bool,
+) -> SqlResult<()> {
+    let tables = tables_of(&pending.catalog, old.id);
+    if tables.is_empty() {
+        return Ok(());
+    }
+    if !cascade {
+        let message = format!("cannot alter type \"{}\" because it is the type of a typed table", old.name);
+        return Err(
+            SqlError::new(SqlState("2BP01"), message).with_hint("Use ALTER ... CASCADE to alter the typed tables too.")
+        );
+    }
+    let actions = changes([before, &pending.catalog], old.id)?;
+    for table in tables {
+        pending.catalog.check_owner(&Securable::table(&table))?;
+        // A table refuses changes of its columns while it has a type.
+        let of_type = table.family.of_type().map(|oid| oid.to_string());
+        let untyped = with_type(pending, &table, None);
+        Box::pin(alter_table::run_on(place, pending, (&untyped, false), &actions)).await?;
+        with_type(pending, &table, of_type);
+    }
+    Ok(())
+}
+
+fn with_type(pending: &mut PendingDdl, table: &Table, oid: Option<String>) -> Table {
+    let mut new = foreign_key::next(pending.catalog.by_id(table.id).unwrap_or(table));
+    new.annotate(AnnotationKind::OfType, WHOLE, oid);
+    let new = Arc::new(new);
+    pending.put(Arc::clone(&new));
+    new
+}
+
+/// Returns the subcommands of ALTER TABLE that match the difference between two versions of a composite type.
+pub(crate) fn changes(versions: [&CatalogSnapshot; 2], type_id: u32) -> SqlResult<Vec<AlterAction>> {
+    let [old, new] = versions.map(|catalog| -> SqlResult<BTreeMap<_, _>> {
+        let names = analyzer_catalog::about(type_id, catalog)?;
+        let numbers = names.attributes(type_id).into_iter().map(|(number, _)| number);
+        Ok(numbers.zip(names.attribute_definitions(type_id)?).collect())
+    });
+    let (old, new) = (old?, new?);
+    let dropped = old.iter().filter(|(number, _)| !new.contains_key(*number));
+    let mut actions = Vec::from_iter(dropped.map(|(_, (name, ..))| AlterAction::DropColumn {
+        name: name.clone(),
+        if_exists: false,
+        cascade: true,
+    }));
+    for (number, (name, oid, type_mod)) in new {
+        let type_name = TypeName::Resolved(oid, type_mod);
+        actions.push(match old.get(&number) {
+            None => {
+                let column = ColumnDefinition { name, type_name: Some(type_name), ..ColumnDefinition::default() };
+                AlterAction::AddColumn { column, constraints: Vec::new(), if_not_exists: false }
+            }
+            Some((was, ..)) if *was != name => AlterAction::RenameColumn { old: was.clone(), new: name },
+            Some((_, was, modifier)) if (*was, *modifier) == (oid, type_mod) => continue,
+            Some(_) => {
+                AlterAction::AlterColumn(name, ColumnAction::SetType { type_name, collation: None, using: None })
+            }
+        });
+    }
+    Ok(actions)
+}
+
+/// Fails with 0A000 if a statement has changed the attributes of a type so that they differ from the columns of a table
+/// of that type.
+pub fn check_types(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResult<()> {
+    let types = pending.changes.put_objects.iter().filter(|new| new.kind == ObjectKind::Type);
+    let changed = types.filter(|new| before.object(new.id).is_some_and(|old| old != *new));
+    let changed = BTreeSet::from_iter(changed.map(|new| new.id));
+    if changed.is_empty() {
+        return Ok(());
+    }
+    for table in pending.catalog.tables() {
+        if let Some(oid) = table.family.of_type().filter(|oid| object_of(*oid).is_some_and(|id| changed.contains(&id)))
+            && check_columns(table, &attributes(oid, &pending.catalog)?).is_err()
+        {
+            return Err(SqlError::unsupported("a change of the attributes of a typed table's type")
+                .with_hint(format!("Run ALTER TABLE {} NOT OF first.", pg::quoted(&table.name))));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,463 @@
+//! Advisory locks: application-defined locks, held by a session or a transaction (PostgreSQL manual, 13.3.5).
+//!
+//! ```text
+//!   lock     1  queue for a row lock on the advisory lock's key                        in a leader's memory
+//!               (this provides fairness, deadlock detection, lock_timeout and pg_locks)
+//!            2  add the session to the holder record, once no live holder conflicts    replicated
+//!   unlock   remove the session from the record ─► release the row lock
+//! ```
+//!
+//! The holder record, a replicated list of the sessions that hold the lock, is authoritative. If a leader change loses
+//! the queue, the next waiter gets the row lock but still waits for the holders in the record.
+//!
+//! A holder counts only while its session is alive, which the session's node reports. If the node does not answer, PD
+//! reports whether the node's catalog lease is still valid. This is safe because a session with advisory locks is
+//! terminated when that lease cannot be renewed.
+//!
+//! Locks may outlive the session's transaction, so a session queues with a separate transaction, the *owner*. Deadlock
+//! detection treats both as one: while either waits, the other counts as blocked too (`kv::deadlock`).
+//!
+//! | file | |
+//! | --- | --- |
+//! | `name` | lock names and their keys |
+//! | `holders` | the holder record, and a session's hold counts |
+
+pub mod holders;
+pub mod name;
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use catalog::{
+    LeasedCatalog,
+    error::{SqlError, SqlResult, SqlState},
+    planted::{Planted, PlantedSlot},
+};
+use futures::{
+    FutureExt,
+    future::{BoxFuture, Shared},
+};
+use kv::{CommitOptions, CommitTsFloor, OnLocked, PairedTxnId, RowLock, RowLockMode, Txn};
+use parking_lot::Mutex;
+
+use self::holders::{HeldLocks, Holder, MAX_HOLDERS, decode, encode};
+use crate::config::GatewayConfig;
+
+pub use self::{holders::Scope, name::Name};
+
+/// Maximum number of advisory locks per session. Each takes a row lock in some leader's memory.
+const MAX_LOCKS: usize = 10_000;
+/// The first pause between polls of an advisory lock's stored list of holders. Waiters poll when a leader change has
+/// lost the lock's in-memory wait queue.
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+const MAX_PAUSE: Duration = Duration::from_millis(200);
+/// Maximum attempts to remove the session from a lock's stored list of holders. After that, the entry stays until
+/// another session finds that this one has ended.
+const LEAVE_ATTEMPTS: usize = 20;
+
+/// A session's advisory locks.
+pub struct SessionAdvisoryLocks {
+    config: GatewayConfig,
+    catalog: Arc<LeasedCatalog>,
+    gateway: u64,
+    pid: u32,
+    /// The [`catalog::database::Database::advisory_namespace`] of the session's database.
+    namespace: u32,
+    plant: PlantedSlot,
+    paired_txns: PairedTxns,
+    state: Mutex<State>,
+}
+
+/// The start timestamps of a session's SQL transaction, and of the helper transaction in which it waits for advisory
+/// locks. Deadlock detection treats both transactions as one waiter.
+#[derive(Default)]
+struct PairedTxns {
+    owner: PairedTxnId,
+    transaction: PairedTxnId,
+}
+
+#[derive(Default)]
+struct State {
+    held: HeldLocks,
+    /// The count of this node's catalog lease expirations when the session took its first advisory lock. A higher count
+    /// later means that the session has lost its advisory locks.
+    lapses: u64,
+    /// The helper transaction in which the session waits for and holds advisory locks. It holds one row lock per
+    /// advisory lock, and other sessions wait in that row lock's queue.
+    owner: Option<Txn>,
+    /// The number of advisory lock requests in progress. They wait in the helper transaction `owner`.
+    asking: usize,
+    /// The background task that is releasing advisory locks, if any. Later lock and unlock calls wait for it.
+    freeing: Option<Shared<BoxFuture<'static, ()>>>,
+    /// `lock_timeout`; `None` means no limit.
+    timeout: Option<Duration>,
+}
+
+/// A request for an advisory lock.
+#[derive(Clone, Debug)]
+pub struct AdvisoryRequest {
+    /// The lock's name.
+    pub name: Name,
+    /// Whether to lock in shared mode rather than exclusively.
+    pub shared: bool,
+    /// Whether the lock lasts for the session or for the transaction.
+    pub scope: Scope,
+    /// Whether to wait for a conflicting holder. If false, the request returns `false` at once.
+    pub wait: bool,
+    /// The statement's text, shown in lock views and deadlock reports.
+    pub label: Bytes,
+}
+
+/// Guard for an acquisition in progress. If the acquisition fails or is cancelled, dropping it releases the lock.
+struct AcquireGuard<'a> {
+    advisory: &'a Arc<SessionAdvisoryLocks>,
+    name: Name,
+    shared: bool,
+}
+
+impl SessionAdvisoryLocks {
+    /// Creates the empty lock set of a new session.
+    pub(crate) fn new(
+        config: GatewayConfig,
+        catalog: Arc<LeasedCatalog>,
+        gateway: u64,
+        pid: u32,
+        namespace: u32,
+        plant: PlantedSlot,
+    ) -> Arc<Self> {
+        Arc::new(SessionAdvisoryLocks {
+            config,
+            catalog,
+            gateway,
+            pid,
+            namespace,
+            plant,
+            paired_txns: PairedTxns::default(),
+            state: Mutex::default(),
+        })
+    }
+
+    /// Fails with 57P01 if the session has lost its advisory locks because this node's catalog lease expired.
+    pub fn check(&self) -> SqlResult<()> {
+        if self.are_lost() { Err(SqlError::locks_lost()) } else { Ok(()) }
+    }
+
+    /// Sets how long a lock request may wait; `None` means no limit.
+    pub fn set_timeout(&self, timeout: Option<Duration>) {
+        self.state.lock().timeout = timeout;
+    }
+
+    /// Returns whether this node's catalog lease has expired while the session held advisory locks. Other sessions may
+    /// then have taken those locks.
+    pub fn are_lost(&self) -> bool {
+        self.lost(&self.state.lock())
+    }
+
+    fn lost(&self, state: &State) -> bool {
+        let kept = || state.lapses == self.catalog.lapses() && self.catalog.holds();
+        !state.held.is_empty() && !kept() && !self.plant.has(Planted::KeepLostLocks)
+    }
+
+    /// Returns whether the session holds any advisory lock.
+    pub(crate) fn holds_any(&self) -> bool {
+        !self.state.lock().held.is_empty()
+    }
+
+    /// Returns the start timestamp of the helper transaction in which the session waits for advisory locks, if any.
+    pub(crate) fn owner(&self) -> Option<proto::Timestamp> {
+        self.state.lock().owner.as_ref().map(Txn::start_ts)
+    }
+
+    /// Records that the session has begun the SQL transaction `txn`. The session waits for advisory locks in a separate
+    /// helper transaction, and deadlock detection must treat both as one waiter.
+    pub fn begins(&self, txn: &Txn) {
+        txn.pair_with(&self.paired_txns.owner);
+        self.paired_txns.transaction.set(txn.start_ts());
+    }
+
+    /// Records that the session's SQL transaction has ended, so that deadlock detection stops linking it to the
+    /// session's advisory locks.
+    pub fn ends(&self) {
+        self.paired_txns.transaction.set(proto::Timestamp::ZERO);
+    }
+
+    /// Takes a lock. Returns `false` if another session holds it and `ask.wait` is false. Fails with 40P01 or 55P03
+    /// like a row lock.
+    pub async fn take(self: &Arc<Self>, ask: AdvisoryRequest) -> SqlResult<bool> {
+        let AdvisoryRequest { name, shared, scope, wait, .. } = ask;
+        self.freed().await;
+        let lapses = self.catalog.lapses();
+        let (mode, on_locked) = {
+            let mut state = self.state.lock();
+            if state.held.covers(name, shared) {
+                state.held.add(name, shared, scope);
+                return Ok(true);
+            }
+            if state.held.len() >= MAX_LOCKS {
+                return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
+                    .with_hint(format!("A session has at most {MAX_LOCKS} advisory locks; unlock some first.")));
+            }
+            let mode = if shared { RowLockMode::Share } else { RowLockMode::Update };
+            let on_locked = match (wait, state.timeout) {
+                (false, _) => OnLocked::Refuse,
+                (true, Some(limit)) => OnLocked::WaitFor(limit),
+                (true, None) => OnLocked::Wait,
+            };
+            (mode, on_locked)
+        };
+        let owner = self.ask().await?;
+        let _taking = AcquireGuard { advisory: self, name, shared };
+        match owner
+            .lock_rows(
+                &[name.queue(self.namespace)],
+                &RowLock { mode, on_locked, absent: true, label: ask.label.clone() },
+            )
+            .await
+        {
+            Ok(_) => {}
+            Err(kv::Error::RowLocked { .. }) if !wait => return Ok(false),
+            Err(error) => return Err(error.into()),
+        }
+        if !self.enter(&ask).await? {
+            return Ok(false);
+        }
+        let mut state = self.state.lock();
+        if state.held.is_empty() {
+            state.lapses = lapses;
+        }
+        state.held.add(name, shared, scope);
+        match state.lapses == self.catalog.lapses() {
+            true => Ok(true),
+            false => Err(SqlError::locks_lost()),
+        }
+    }
+
+    /// Releases one session-level hold of a lock. Returns `false` if the session has no such hold.
+    pub async fn unlock(self: &Arc<Self>, name: Name, shared: bool) -> bool {
+        let Some(gone) = self.state.lock().held.remove(name, shared) else { return false };
+        if gone {
+            self.free(vec![name]);
+        }
+        self.freed().await;
+        true
+    }
+
+    /// Releases all session-level locks.
+    pub async fn unlock_all(self: &Arc<Self>) {
+        let gone = self.state.lock().held.end_session();
+        self.free(gone);
+        self.freed().await;
+    }
+
+    /// Returns how many transaction-level advisory locks have been taken so far. Passing this count to
+    /// [`SessionAdvisoryLocks::end_since`] releases the locks taken later.
+    pub fn place(&self) -> usize {
+        self.state.lock().held.place()
+    }
+
+    /// Releases transaction-level advisory locks in the background, keeping only the oldest `place` ones. Called at
+    /// ROLLBACK TO and at the end of a transaction.
+    pub fn end_since(self: &Arc<Self>, place: usize) {
+        let gone = self.state.lock().held.end_since(place);
+        self.free(gone);
+    }
+
+    /// Releases all locks in the background, at the end of the session.
+    pub fn end(self: &Arc<Self>) {
+        let gone = {
+            let mut state = self.state.lock();
+            [state.held.end_since(0), state.held.end_session()].concat()
+        };
+        self.free(gone);
+    }
+
+    /// Waits until the background task that releases this session's advisory locks has finished.
+    pub async fn freed(&self) {
+        let freeing = self.state.lock().freeing.clone();
+        if let Some(freeing) = freeing {
+            freeing.await;
+        }
+    }
+
+    /// Counts a new advisory lock request as in progress. Returns the helper transaction in which the request waits,
+    /// and begins that transaction if necessary.
+    async fn ask(&self) -> SqlResult<Txn> {
+        let known = self.state.lock().owner.clone();
+        let begun = match known {
+            Some(owner) => owner,
+            None => self.config.client.begin().await?,
+        };
+        let mut state = self.state.lock();
+        state.asking += 1;
+        let owner = state.owner.get_or_insert(begun);
+        owner.pair_with(&self.paired_txns.transaction);
+        self.paired_txns.owner.set(owner.start_ts());
+        Ok(owner.clone())
+    }
+
+    fn me(&self, shared: bool) -> Holder {
+        Holder { gateway: self.gateway, pid: self.pid, shared }
+    }
+
+    /// Adds this session to the lock's stored list of holders, after waiting until no live holder conflicts with it.
+    /// Returns `false` if it would have to wait and `ask.wait` is false.
+    async fn enter(&self, ask: &AdvisoryRequest) -> SqlResult<bool> {
+        let (me, key) = (self.me(ask.shared), ask.name.holders(self.namespace));
+        let until = self.state.lock().timeout.map(|limit| self.config.clock.now() + limit);
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let txn = self.config.client.begin().await?;
+            let mut holders = read(&txn, &key).await?;
+            let trusting = self.plant.has(Planted::TrustQueue);
+            let against = holders.iter().filter(|holder| holder.excludes(&me) && !trusting);
+            let against: Vec<Holder> = against.copied().collect();
+            let dead = self.dead(&against).await?;
+            if dead.len() < against.len() {
+                if !ask.wait {
+                    return Ok(false);
+                }
+                if until.is_some_and(|until| self.config.clock.now() >= until) {
+                    return Err(kv::Error::LockTimeout.into());
+                }
+                self.config.clock.sleep(pause).await;
+                pause = (pause * 2).min(MAX_PAUSE);
+                continue;
+            }
+            holders.retain(|holder| !holder.is(&me) && !dead.iter().any(|dead| dead.is(holder)));
+            if holders.len() >= MAX_HOLDERS {
+                return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
+                    .with_hint(format!("An advisory lock is shared by at most {MAX_HOLDERS} sessions.")));
+            }
+            holders.push(me);
+            if write(txn, &[(key.clone(), holders)]).await? {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Returns those `holders` whose session has ended.
+    async fn dead(&self, holders: &[Holder]) -> SqlResult<Vec<Holder>> {
+        let mut dead = Vec::new();
+        if holders.is_empty() {
+            return Ok(dead);
+        }
+        let gateways = self.config.client.gateways().await?;
+        for holder in holders {
+            let lives = match gateways.iter().find(|(_, gateway)| gateway.gateway_id == holder.gateway) {
+                Some((_, gateway)) => gateway.sessions.iter().any(|session| session.pid == holder.pid),
+                None => self.config.pd.gateway_alive(holder.gateway).await?,
+            };
+            if !lives {
+                dead.push(*holder);
+            }
+        }
+        Ok(dead)
+    }
+
+    /// Releases these advisory locks in a background task. A lock that the session still holds in shared mode is only
+    /// downgraded.
+    fn free(self: &Arc<Self>, names: Vec<Name>) {
+        if names.is_empty() {
+            return;
+        }
+        let mut state = self.state.lock();
+        let (before, this) = (state.freeing.take(), Arc::clone(self));
+        let freeing = async move {
+            if let Some(before) = before {
+                before.await;
+            }
+            this.leave(&names).await;
+        };
+        let freeing = freeing.boxed().shared();
+        state.freeing = Some(freeing.clone());
+        self.config.spawn.spawn(freeing.boxed());
+    }
+
+    async fn leave(&self, names: &[Name]) {
+        let (shared, free): (Vec<Name>, Vec<Name>) =
+            names.iter().partition(|name| self.state.lock().held.holds(**name));
+        let mut pause = FIRST_PAUSE;
+        for attempt in 1.. {
+            match self.try_leave(names, &shared).await {
+                Ok(true) => break,
+                Ok(false) => {}
+                Err(error) if attempt >= LEAVE_ATTEMPTS => {
+                    tracing::warn!(?names, %error, "advisory locks were not freed; they are when their session's end is seen");
+                    break;
+                }
+                Err(error) => tracing::debug!(?names, %error, "advisory locks are not freed yet"),
+            }
+            self.config.clock.sleep(pause).await;
+            pause = (pause * 2).min(MAX_PAUSE);
+        }
+        let owner = self.state.lock().owner.clone();
+        if let Some(owner) = owner {
+            let queues = |names: Vec<Name>| Vec::from_iter(names.into_iter().map(|name| name.queue(self.namespace)));
+            owner.give_up_rows(&queues(free)).await;
+            owner.downgrade_rows(&queues(shared), RowLockMode::Share).await;
+        }
+        let mut state = self.state.lock();
+        if state.held.is_empty()
+            && state.asking == 0
+            && let Some(owner) = state.owner.take()
+        {
+            self.paired_txns.owner.set(proto::Timestamp::ZERO);
+            owner.rollback();
+        }
+    }
+
+    async fn try_leave(&self, names: &[Name], shared: &[Name]) -> SqlResult<bool> {
+        let (txn, me) = (self.config.client.begin().await?, self.me(true));
+        let mut left = Vec::new();
+        for name in names {
+            let mut holders = read(&txn, &name.holders(self.namespace)).await?;
+            let before = holders.len();
+            holders.retain(|holder| !holder.is(&me));
+            if holders.len() < before {
+                holders.extend(shared.contains(name).then_some(me));
+                left.push((name.holders(self.namespace), holders));
+            }
+        }
+        write(txn, &left).await
+    }
+}
+
+impl Drop for AcquireGuard<'_> {
+    fn drop(&mut self) {
+        let unwanted = {
+            let mut state = self.advisory.state.lock();
+            state.asking -= 1;
+            !state.held.covers(self.name, self.shared)
+        };
+        if unwanted {
+            self.advisory.free(vec![self.name]);
+        }
+    }
+}
+
+impl fmt::Debug for SessionAdvisoryLocks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Advisory")
+    }
+}
+
+async fn read(txn: &Txn, key: &[u8]) -> SqlResult<Vec<Holder>> {
+    let Some(record) = txn.get(key).await? else { return Ok(Vec::new()) };
+    decode(record).ok_or_else(|| SqlError::new(SqlState::DATA_CORRUPTED, "the record of an advisory lock is damaged"))
+}
+
+/// Writes and commits the stored lists of advisory lock holders. Returns `false` on a write conflict or an unknown
+/// outcome; the caller then retries.
+async fn write(txn: Txn, records: &[(Bytes, Vec<Holder>)]) -> SqlResult<bool> {
+    for (key, holders) in records {
+        match holders.is_empty() {
+            true => txn.delete(key.clone())?,
+            false => txn.put(key.clone(), encode(holders))?,
+        }
+    }
+    match txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.is_retryable() || matches!(error, kv::Error::CommitUnknown(_)) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}

@@ -1,0 +1,235 @@
+//! Cancelling a running statement from another task.
+
+use std::{
+    pin::pin,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicI32, Ordering},
+    },
+    task::Poll,
+    time::Duration,
+};
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use kv::{Clock, Instant};
+use proto::wire::AdmissionWait;
+use table::memory::{Account, ThreadUsage};
+use tokio::sync::Notify;
+
+use crate::thread;
+
+/// Polling interval of a statement that waits for memory.
+const MEMORY_POLL: Duration = Duration::from_millis(20);
+
+/// Cancels a session's running statement. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct CancelToken(Arc<Shared>);
+
+/// Interrupts a statement on a cancel request, at `statement_timeout`, or at the memory limit.
+#[derive(Clone)]
+pub struct StatementGuard {
+    pub cancel: CancelToken,
+    pub clock: Arc<dyn Clock>,
+    /// The time at which `statement_timeout` expires; `None` if there is no timeout.
+    pub deadline: Option<Instant>,
+}
+
+impl StatementGuard {
+    /// Runs `work` unless it is interrupted. Fails with 57014 on a cancel or timeout, 57P01 on termination, and 53200
+    /// at the memory limit. If the statement already uses much memory, `work` may first be delayed until memory is
+    /// available.
+    pub fn run<T, F>(&self, work: F) -> impl Future<Output = SqlResult<T>> + use<T, F>
+    where
+        F: Future<Output = SqlResult<T>>,
+    {
+        self.run_after(self.cancel.memory().is_due(0).then(|| self.await_memory(0)), work)
+    }
+
+    fn run_after<T, F>(&self, mut wait: Option<MemoryWait>, work: F) -> impl Future<Output = SqlResult<T>> + use<T, F>
+    where
+        F: Future<Output = SqlResult<T>>,
+    {
+        let StatementGuard { cancel, clock, deadline } = self.clone();
+        async move {
+            let timeout = async {
+                match deadline {
+                    Some(deadline) => clock.sleep(deadline.since(clock.now())).await,
+                    None => std::future::pending().await,
+                }
+            };
+            let mut work = pin!(work);
+            let work = std::future::poll_fn(|context| {
+                cancel.check()?;
+                if let Some(waiting) = &mut wait {
+                    std::task::ready!(waiting.as_mut().poll(context))?;
+                    wait = None;
+                }
+                cancel.memory().check(0)?;
+                let before = ThreadUsage::now();
+                let polled = work.as_mut().poll(context);
+                cancel.memory().add(ThreadUsage::now().growth_since(before));
+                polled
+            });
+            tokio::select! {
+                biased;
+                // Polled first, so that work that is ready at once never registers a waker for interrupts.
+                done = work => done,
+                error = cancel.cancelled() => Err(error),
+                () = timeout => Err(timed_out()),
+            }
+        }
+    }
+
+    /// Blocks the session's thread until `work` completes. Fails if the statement is interrupted, as
+    /// [`StatementGuard::run`] does.
+    pub fn block_on<T>(&self, work: impl Future<Output = T>) -> SqlResult<T> {
+        let mut work = pin!(work);
+        // Set up the timeout lazily: most reads from a leader on this node complete at once and need no timer.
+        let mut interrupted = pin!(async { self.run_after(None, std::future::pending()).await });
+        thread::block_on(std::future::poll_fn(|context| {
+            self.cancel.check()?;
+            match work.as_mut().poll(context) {
+                Poll::Ready(output) => Poll::Ready(Ok(output)),
+                Poll::Pending => interrupted.as_mut().poll(context),
+            }
+        }))?
+    }
+
+    /// Fails if the statement is interrupted, like [`StatementGuard::run`]. Called by synchronous code that is about to
+    /// allocate `more` bytes. Under load it blocks until admission control grants CPU time or memory.
+    pub fn check(&self, more: usize) -> SqlResult<()> {
+        self.cancel.check()?;
+        if thread::is_abandoned() {
+            return Err(SqlError::terminated());
+        }
+        if self.deadline.is_some_and(|deadline| self.clock.now() >= deadline) {
+            return Err(timed_out());
+        }
+        if thread::is_slice_over() {
+            let _wait = self.cancel.report_wait(AdmissionWait::Cpu);
+            self.block_on(thread::next_slice())?;
+        }
+        let account = self.cancel.memory();
+        let more = more.saturating_add(account.add_thread());
+        if account.is_due(more) { self.run_blocking(self.await_memory(more)) } else { Ok(()) }
+    }
+
+    /// Blocks the session's thread until `wait` completes. Only a cancel request or the timeout ends it early.
+    #[cold]
+    fn run_blocking(&self, wait: MemoryWait) -> SqlResult<()> {
+        thread::block_on(self.run_after(Some(wait), std::future::ready(Ok(()))))?
+    }
+
+    /// Waits until the statement's request for `more` additional bytes of memory is granted.
+    fn await_memory(&self, more: usize) -> MemoryWait {
+        let StatementGuard { cancel, clock, .. } = self.clone();
+        Box::pin(async move {
+            let _wait = cancel.report_wait(AdmissionWait::Memory);
+            while !cancel.memory().request(more, clock.now().0)? {
+                clock.sleep(MEMORY_POLL).await;
+            }
+            Ok(())
+        })
+    }
+}
+
+type MemoryWait = futures::future::BoxFuture<'static, SqlResult<()>>;
+
+/// Shows a wait in `pg_stat_activity` until it is dropped.
+struct WaitReport<'a>(&'a AtomicI32);
+
+impl Drop for WaitReport<'_> {
+    fn drop(&mut self) {
+        self.0.store(AdmissionWait::None.into(), Ordering::Relaxed);
+    }
+}
+
+fn timed_out() -> SqlError {
+    SqlError::new(SqlState::QUERY_CANCELED, "canceling statement due to statement timeout")
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    requested: AtomicBool,
+    terminated: OnceLock<SqlError>,
+    closing: AtomicBool,
+    wake: Notify,
+    memory: Account,
+    /// The resource (CPU or memory) that the statement is waiting for, as the integer value of an [`AdmissionWait`].
+    admission_wait: AtomicI32,
+}
+
+impl CancelToken {
+    /// Returns the memory account of the session's transaction.
+    pub fn memory(&self) -> &Account {
+        &self.0.memory
+    }
+    /// Returns the resource (CPU or memory) that the statement is waiting for, as the integer value of an
+    /// [`AdmissionWait`].
+    pub(crate) fn admission_wait(&self) -> i32 {
+        self.0.admission_wait.load(Ordering::Relaxed)
+    }
+    fn report_wait(&self, wait: AdmissionWait) -> WaitReport<'_> {
+        self.0.admission_wait.store(wait.into(), Ordering::Relaxed);
+        WaitReport(&self.0.admission_wait)
+    }
+    /// Asks the running statement to end with 57014. Without one it does nothing.
+    pub fn cancel(&self) {
+        self.0.requested.store(true, Ordering::Release);
+        self.0.wake.notify_waiters();
+    }
+    /// Asks the session to terminate with this error, and cancels its running statement.
+    pub fn terminate(&self, why: SqlError) {
+        // Only the first reason is kept.
+        let _ = self.0.terminated.set(why);
+        self.cancel();
+    }
+    /// Terminates the session with 08006, because its client is gone.
+    pub fn lose_client(&self) {
+        self.terminate(SqlError::new(SqlState::CONNECTION_FAILURE, "connection to client lost").fatal());
+    }
+    /// Clears an earlier cancel request at the start of a new statement. A termination stays in effect.
+    pub fn reset(&self) {
+        self.0.requested.store(self.0.terminated.get().is_some(), Ordering::Release);
+    }
+    /// Marks the session as closing, so that no cancel request, earlier or later, interrupts its cleanup.
+    pub fn begin_closing(&self) {
+        self.0.closing.store(true, Ordering::Release);
+    }
+    fn is_requested(&self) -> bool {
+        self.0.requested.load(Ordering::Acquire) && !self.0.closing.load(Ordering::Acquire)
+    }
+    /// Fails with 57014 if the statement was cancelled, or with 57P01 if the session was terminated.
+    pub fn check(&self) -> SqlResult<()> {
+        if self.is_requested() { Err(self.error()) } else { Ok(()) }
+    }
+    /// Fails with the termination error if the session has been asked to terminate.
+    pub fn check_terminated(&self) -> SqlResult<()> {
+        self.0.terminated.get().cloned().map_or(Ok(()), Err)
+    }
+
+    /// Waits until the running statement is cancelled, and returns the error for the client.
+    pub async fn cancelled(&self) -> SqlError {
+        self.wait_for(|| self.is_requested()).await;
+        self.error()
+    }
+    /// Waits until the session is asked to terminate, and returns the error for the client.
+    pub async fn terminated(&self) -> SqlError {
+        self.wait_for(|| self.0.terminated.get().is_some()).await;
+        self.error()
+    }
+    fn error(&self) -> SqlError {
+        self.0.terminated.get().cloned().unwrap_or_else(SqlError::canceled)
+    }
+    async fn wait_for(&self, happened: impl Fn() -> bool) {
+        loop {
+            let mut wake = pin!(self.0.wake.notified());
+            // Register before checking the condition, so that a request in between is not missed.
+            wake.as_mut().enable();
+            if happened() {
+                return;
+            }
+            wake.await;
+        }
+    }
+}

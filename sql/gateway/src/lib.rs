@@ -1,0 +1,498 @@
+//! The gateway: the state that all SQL sessions of a node share.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | [`Gateway`] | the leased catalog; writes and publishes its new versions, and answers other gateways |
+//! | [`backend`], [`cancel`] | the part of a session that other sessions see, and cancelling it |
+//! | [`table_locks`], [`advisory`] | table locks and advisory locks across the cluster |
+//! | [`notify`], [`notification`] | LISTEN and NOTIFY |
+//! | [`sequence`] | the cached values of sequences |
+//! | [`login`] | login rules and password verifiers |
+//! | [`thread`] | the threads that run sessions, and admission control |
+//! | [`garbage`], [`backup_hold`] | deleting the data of dropped tables, once no backup needs it |
+//!
+//! Not here: statements, plans and sessions (`session`).
+
+pub mod advisory;
+pub mod backend;
+pub mod backup_hold;
+pub mod cancel;
+pub mod config;
+pub mod garbage;
+pub mod login;
+pub mod notification;
+pub mod notify;
+mod placement;
+mod seen_catalogs;
+pub mod sequence;
+pub mod setting_units;
+pub mod split;
+pub mod statement_statistics;
+pub mod table_locks;
+pub mod thread;
+mod writers;
+
+use std::{
+    sync::{Arc, OnceLock, atomic::Ordering},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, Database, LeasedCatalog,
+    changes::CatalogChanges,
+    error::{SqlError, SqlResult, SqlState},
+    journal::Version,
+    planted::PlantedSlot,
+    role::MONITOR,
+    store::{self, ids::IdAllocator},
+    table_locks::{Modes, SessionId, record::Holder},
+};
+use futures::{FutureExt, future::BoxFuture};
+use proto::{
+    KeyRange, keyspace,
+    wire::{
+        CallBackRequest, GatewayRequest, GatewayResponse, JobStatus, SignalRequest, TableUse, gateway_request::Body,
+    },
+};
+use table::{
+    counters::{Counter, Counters},
+    spill::SpillSpace,
+    statistics::Statistics,
+    write::RowIds,
+};
+
+use self::{
+    advisory::SessionAdvisoryLocks,
+    backend::{Backend, Backends},
+    config::{ClientAccess, GatewayConfig, Startup},
+    garbage::GarbageQueue,
+    login::{LoginRequest, RequiredCredential},
+    notify::Channels,
+    seen_catalogs::SeenCatalogs,
+    sequence::{Pools, Sequences},
+    statement_statistics::Statements,
+};
+
+/// The age of the catalog lease from which a node counts as cut off. It is long enough for PD's election.
+const CUT_OFF_AFTER: Duration = Duration::from_millis(4500);
+/// How long DDL waits for all gateways to adopt its catalog version before it reports the delay to the client.
+const PUBLISH_PATIENCE: Duration = Duration::from_secs(60);
+/// Pause between attempts to have PD publish a catalog version to all gateways.
+const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
+/// The longest time that this node delays its answer to another node's table lock request, waiting for local sessions
+/// to release the table. It is limited so that the requester does not consider this node dead.
+const CALL_BACK_WAIT: Duration = Duration::from_millis(500);
+
+/// The SQL layer of a node. It holds the state that its sessions share, such as the catalog and their locks.
+pub struct Gateway {
+    config: GatewayConfig,
+    catalog: OnceLock<Arc<LeasedCatalog>>,
+    seen_catalogs: SeenCatalogs,
+    /// Preallocated ids for catalog objects, and for the hidden row ids of tables without a primary key.
+    ids: (IdAllocator, RowIds),
+    garbage: parking_lot::Mutex<GarbageQueue>,
+    pools: Arc<Pools>,
+    statistics: Arc<Statistics>,
+    counters: (Arc<Counters>, Statements),
+    backends: Arc<Backends>,
+    channels: Arc<Channels>,
+    id: OnceLock<u64>,
+    started_us: u64,
+    client_access: OnceLock<ClientAccess>,
+    plant: PlantedSlot,
+}
+
+impl Gateway {
+    /// Creates a gateway. It accepts no sessions until `start` has been called.
+    pub fn new(config: GatewayConfig) -> Arc<Self> {
+        Self::with_plant(config, PlantedSlot::default())
+    }
+
+    /// Creates a gateway with a deliberately injected bug, to test that the simulator finds the bug.
+    pub fn with_plant(config: GatewayConfig, plant: PlantedSlot) -> Arc<Self> {
+        let row_ids = RowIds::new(Arc::clone(&config.pd));
+        let pools = Arc::new(Pools::new(config.client.clone()));
+        let channels = Channels::new(config.clone());
+        let started_us = config.clock.wall_us();
+        let counters = Arc::<Counters>::default();
+        Arc::new(Gateway {
+            statistics: Arc::new(Statistics::new(
+                config.client.clone(),
+                Arc::clone(&config.clock),
+                config.background.clone(),
+                Arc::clone(&counters),
+            )),
+            counters: (counters, Statements::default()),
+            config,
+            catalog: OnceLock::new(),
+            seen_catalogs: SeenCatalogs::default(),
+            ids: (IdAllocator::default(), row_ids),
+            garbage: Default::default(),
+            pools,
+            backends: Arc::default(),
+            channels,
+            id: OnceLock::new(),
+            started_us,
+            client_access: OnceLock::new(),
+            plant,
+        })
+    }
+
+    /// Creates or loads the system catalog, and starts renewing the lease on it. Call before any session begins;
+    /// after an error it may be called again.
+    pub fn start(self: &Arc<Self>) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            let id = self.config.pd.alloc_ids(1).await?;
+            store::bootstrap(&self.config.client).await?;
+            let GatewayConfig { client, pd, clock, .. } = self.config.clone();
+            let catalog = Arc::new(LeasedCatalog::open(client, pd, clock, id, self.plant).await?);
+            if self.id.set(id).is_err() || self.catalog.set(Arc::clone(&catalog)).is_err() {
+                return Err(SqlError::internal("the gateway was started twice"));
+            }
+            let (watched, backends) = (Arc::clone(&catalog), Arc::clone(&self.backends));
+            self.config.spawn.spawn_bulk(Arc::clone(&self.statistics).keep_fresh(Arc::clone(&catalog)).boxed());
+            self.config.spawn.spawn(async move { catalog.keep().await }.boxed());
+            self.config.spawn.spawn(async move { watched.watch(|| backends.end_holders()).await }.boxed());
+            Ok(())
+        })
+    }
+
+    /// Returns when the gateway was created, in microseconds since 1970 by its own clock.
+    pub fn started_us(&self) -> u64 {
+        self.started_us
+    }
+
+    /// Returns the id under which the gateway holds its catalog lease; 0 until the gateway has started.
+    pub fn id(&self) -> u64 {
+        self.id.get().copied().unwrap_or(0)
+    }
+
+    /// Tells the gateway how clients reach it. Only the first call has an effect.
+    pub fn set_client_access(&self, access: ClientAccess) {
+        self.client_access.get_or_init(|| access);
+    }
+
+    pub fn client_access(&self) -> Option<&ClientAccess> {
+        self.client_access.get()
+    }
+
+    pub fn is_trusting(&self) -> bool {
+        self.client_access().is_some_and(|access| access.trusts_until_password)
+    }
+
+    /// Returns whether no role has a password yet and the login rules are the default ones.
+    pub fn awaits_first_password(&self) -> bool {
+        let current = self.catalog.get().map(|catalog| catalog.current());
+        current.is_some_and(|catalog| !catalog.roles().has_passwords() && catalog.roles().login_rules.is_none())
+    }
+
+    /// Returns whether a role may log in and has the privileges of `pg_monitor`, according to this node's newest
+    /// catalog.
+    pub fn may_monitor(&self, user: &str) -> bool {
+        let Some(catalog) = self.catalog.get().map(|catalog| catalog.current()) else { return false };
+        login::admit(catalog.roles(), user).is_ok_and(|role| catalog.acts_as(role.oid, MONITOR))
+    }
+
+    /// Returns whether a role is a superuser, according to this node's newest catalog.
+    pub fn is_superuser(&self, user: &str) -> bool {
+        self.known_catalog().roles().named(user).is_some_and(|role| role.superuser)
+    }
+
+    /// Returns the time since PD last renewed the catalog lease, normally a second at most. `None` without a valid
+    /// lease.
+    pub fn lease_age(&self) -> Option<Duration> {
+        self.catalog.get().filter(|catalog| catalog.holds()).map(|catalog| catalog.age())
+    }
+
+    /// Fails with a fatal 57P03 if this node is cut off from the cluster: PD has not renewed its catalog lease for longer
+    /// than an election takes. Replication then moves to another node, instead of waiting for timeouts here.
+    pub fn check_connected(&self) -> SqlResult<()> {
+        match self.lease_age().is_some_and(|age| age <= CUT_OFF_AFTER) {
+            true => Ok(()),
+            false => Err(SqlError::unavailable("This node is cut off from the cluster.").fatal()),
+        }
+    }
+
+    /// Returns how a client must authenticate. Fails with 28000 if the login rules reject it, and with 57P03 if this
+    /// node does not know the current roles.
+    pub async fn proof(&self, applicant: &LoginRequest<'_>) -> SqlResult<RequiredCredential> {
+        let catalog = self.catalog.get().ok_or_else(starting_up)?;
+        let refused = |error: SqlError| {
+            let message = "the database system is not accepting connections";
+            SqlError::new(SqlState::CANNOT_CONNECT_NOW, message).with_detail(error.message.clone())
+        };
+        catalog.held().await.map_err(refused)?;
+        let proof = login::proof(catalog.current().roles(), self.is_trusting(), applicant, self.now_us() as i64);
+        catalog.check().map_err(refused)?;
+        proof
+    }
+
+    /// Returns the leased catalog, or 57P03 if the gateway has not started.
+    pub fn leased_catalog(&self) -> SqlResult<&Arc<LeasedCatalog>> {
+        self.catalog.get().ok_or_else(starting_up)
+    }
+
+    pub fn backends(&self) -> &Backends {
+        &self.backends
+    }
+
+    /// Returns the number of sessions.
+    pub fn sessions(&self) -> usize {
+        self.backends.len()
+    }
+
+    /// Whether another session has begun a statement within the last 20 ms.
+    pub fn is_busy_beside(&self, own: &Backend) -> bool {
+        let since_us = self.now_us().saturating_sub(20_000);
+        self.backends.count(|other| other.pid != own.pid && other.has_begun_since(since_us)) > 0
+    }
+
+    /// Ends every session with 57P01.
+    pub fn terminate_all(&self) {
+        self.backends.terminate_all();
+    }
+
+    /// Handles a CancelRequest for a session on any node. A wrong secret or process id is silently ignored.
+    pub async fn cancel(&self, pid: u32, secret: Bytes) {
+        let signal = SignalRequest { pid, terminate: false, secret };
+        // Ignore a request with an empty secret, which would be mistaken for a trusted signal from `pg_cancel_backend`.
+        if signal.secret.is_empty() || self.backends.signal(&signal) {
+            return;
+        }
+        if let Err(error) = self.config.client.signal(signal).await {
+            tracing::warn!(pid, %error, "a cancel request was not passed on");
+        }
+    }
+
+    pub fn enter(&self, startup: (&Startup, u32, Database), catalog: &Arc<LeasedCatalog>) -> Arc<Backend> {
+        let store = self.config.client.local_store().map_or(0, |store| store.0);
+        let sequences = Arc::new(Sequences::new(Arc::clone(&self.pools)));
+        let namespace = startup.2.advisory_namespace;
+        let advisory = |pid| {
+            SessionAdvisoryLocks::new(self.config.clone(), Arc::clone(catalog), self.id(), pid, namespace, self.plant)
+        };
+        self.backends.enter(store, startup, sequences, self.now_us(), advisory)
+    }
+
+    pub fn leave(&self, backend: &Backend) {
+        backend.count_times(self.counters(), self.now_us());
+        self.backends.leave(backend.pid);
+        self.channels.unlisten(backend.pid, None);
+    }
+
+    pub fn seen_catalogs(&self) -> &SeenCatalogs {
+        &self.seen_catalogs
+    }
+
+    /// Returns the registry of LISTEN channels and their sessions.
+    pub fn channels(&self) -> &Arc<Channels> {
+        &self.channels
+    }
+
+    /// Returns the wall-clock time in microseconds since 1970 UTC. Not for ordering transactions.
+    pub fn now_us(&self) -> u64 {
+        self.config.clock.wall_us()
+    }
+
+    /// Returns how many times statements were retried after a conflict, transparently to their clients.
+    pub fn retries(&self) -> u64 {
+        self.statements().retries.load(Ordering::Relaxed)
+    }
+
+    pub fn count_retry(&self) {
+        self.statements().retries.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns a role's privileges on a namespace of the public KV service, according to this node's newest catalog.
+    /// Returns `None` if the role may not log in.
+    pub fn namespace_privileges(&self, user: &str, namespace: &str) -> Option<catalog::role::NamespaceGrant> {
+        let catalog = self.known_catalog();
+        let role = login::admit(catalog.roles(), user).ok()?;
+        Some(catalog.roles().namespace_privileges(role.oid, namespace))
+    }
+
+    /// Returns the key range of the table `name` or `schema.name`. Fails with 42P01 if the table is unknown, and with
+    /// 57P03 if the gateway has not started.
+    pub fn table_range(&self, name: &str) -> SqlResult<KeyRange> {
+        let catalog = self.catalog.get().ok_or_else(|| SqlError::unavailable("the catalog is not loaded yet"))?;
+        let (schema, table) = name.split_once('.').map_or((None, name), |(schema, table)| (Some(schema), table));
+        let snapshot = catalog.current();
+        let table = snapshot.resolve(schema, table)?;
+        Ok(keyspace::table_range(keyspace::SQL_KEYSPACE, table.storage_id))
+    }
+
+    /// Returns the table locks that this gateway's sessions hold or wait for.
+    pub(crate) fn uses(&self) -> Vec<TableUse> {
+        self.catalog.get().map(|catalog| catalog.uses()).unwrap_or_default()
+    }
+    pub fn plant(&self) -> PlantedSlot {
+        self.plant
+    }
+    /// Returns the gateway's configuration.
+    pub fn config(&self) -> &GatewayConfig {
+        &self.config
+    }
+    pub fn client(&self) -> &kv::Client {
+        &self.config.client
+    }
+    pub fn statistics(&self) -> &Arc<Statistics> {
+        &self.statistics
+    }
+    pub fn counters(&self) -> &Arc<Counters> {
+        &self.counters.0
+    }
+    /// Returns the node's working memory, with its temporary files counted for the database of `backend`.
+    pub fn spill_space(&self, backend: &Backend) -> SpillSpace {
+        self.config.spill.counted_in(Arc::clone(self.counters()), catalog::oids::database(backend.database.id))
+    }
+    pub fn statements(&self) -> &Statements {
+        &self.counters.1
+    }
+    /// Locks and returns the queue of dropped tables and indexes whose keys await deletion.
+    pub fn garbage(&self) -> parking_lot::MutexGuard<'_, GarbageQueue> {
+        self.garbage.lock()
+    }
+    pub fn row_ids(&self) -> &RowIds {
+        &self.ids.1
+    }
+
+    /// The newest catalog of all databases that this gateway knows.
+    pub fn known_catalog(&self) -> Arc<CatalogSnapshot> {
+        self.catalog.get().map(|catalog| catalog.current()).unwrap_or_default()
+    }
+
+    /// Returns the newest known catalog of one database.
+    pub fn known_database(&self, database: u32) -> Arc<CatalogSnapshot> {
+        self.catalog.get().map(|catalog| catalog.of(database)).unwrap_or_default()
+    }
+
+    /// Allocates `count` consecutive ids for tables and other catalog objects, and returns the first.
+    pub async fn new_ids(&self, count: u32) -> SqlResult<u32> {
+        self.ids.0.take(self.client(), count, self.known_catalog().highest_id()).await
+    }
+
+    /// Writes catalog changes in `txn`, and returns the catalog version to publish after the commit. `locks` names a
+    /// session and tables; the same commit releases the session's DDL locks on them.
+    pub async fn write_catalog(
+        &self,
+        txn: &kv::Txn,
+        changes: &CatalogChanges,
+        locks: Option<(SessionId, Vec<u32>)>,
+    ) -> SqlResult<Version> {
+        self.check_cluster_version(&changes.gated_features()).await?;
+        store::write((self.client(), txn), self.id(), &self.known_catalog(), changes, locks).await
+    }
+
+    /// Fails with 55000 if the cluster version does not allow one of the features yet.
+    pub async fn check_cluster_version(&self, features: &[proto::version::Feature]) -> SqlResult<()> {
+        if features.iter().all(|feature| self.config.pd.known_cluster_version().allows(*feature)) {
+            return Ok(());
+        }
+        let version = self.config.pd.cluster_version().await?;
+        let Some(feature) = features.iter().find(|feature| !version.allows(**feature)) else { return Ok(()) };
+        let message = format!("{} needs cluster version {}", feature.name(), feature.since());
+        Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_detail(format!("The cluster is at version {}.", version.active))
+            .with_hint("Upgrade all nodes, then run `flaredb ctl cluster finalize-upgrade`."))
+    }
+
+    /// Asks PD to publish a committed catalog version, and waits until every live gateway uses it, including this one.
+    /// Fails if the publication is not confirmed in time.
+    pub async fn publish(&self, Version { number: version, entry }: Version) -> SqlResult<()> {
+        let clock = &self.config.clock;
+        let (deadline, before) = (clock.now() + PUBLISH_PATIENCE, self.known_catalog());
+        loop {
+            match self.config.pd.publish_catalog(version, entry.clone()).await {
+                Ok(()) => break,
+                Err(error) if clock.now() >= deadline => return Err(error.into()),
+                Err(error) => {
+                    tracing::info!(version, %error, "a catalog version was not published yet");
+                    clock.sleep(PUBLISH_PAUSE).await;
+                }
+            }
+        }
+        if let Some(catalog) = self.catalog.get() {
+            catalog.reached(version).await;
+        }
+        self.announce_placement(&before).boxed().await;
+        Ok(())
+    }
+
+    /// Handles the announcement that a session, on any node, wants a DDL lock on a table. Returns the conflicting locks
+    /// of this node's sessions. A node that has not started ignores it, and reads all table locks at startup.
+    async fn call_back(&self, call: CallBackRequest) -> GatewayResponse {
+        let Some(catalog) = self.catalog.get() else { return GatewayResponse::default() };
+        let session = SessionId { gateway: call.gateway_id, pid: call.pid };
+        let holder = Holder { session, turn: call.turn, modes: Modes::from_bits(call.modes as u8) };
+        let gateway_id = self.id();
+        // A requester on this node checks the local sessions' locks itself, so there is nothing to report.
+        let uses = match session.gateway == gateway_id {
+            true => Vec::new(),
+            false => {
+                let wait = Duration::from_millis(call.wait_ms).min(CALL_BACK_WAIT);
+                catalog.called_back(call.table, holder, wait).await
+            }
+        };
+        GatewayResponse { gateway_id, uses, ..GatewayResponse::default() }
+    }
+}
+
+fn starting_up() -> SqlError {
+    SqlError::new(SqlState::CANNOT_CONNECT_NOW, "the database system is starting up").fatal()
+}
+
+#[async_trait]
+impl kv::GatewayService for Gateway {
+    async fn call(&self, request: GatewayRequest) -> GatewayResponse {
+        match request.body {
+            Some(Body::ListSessions(_)) => {
+                let (uses, sessions) = (self.uses(), self.backends.list());
+                GatewayResponse { gateway_id: self.id(), sessions, uses, ..GatewayResponse::default() }
+            }
+            Some(Body::CallBack(call)) => self.call_back(call).await,
+            Some(Body::HandBack(back)) => {
+                if let Some(catalog) = self.catalog.get() {
+                    let session = SessionId { gateway: back.gateway_id, pid: back.pid };
+                    let holder = Holder { session, turn: back.turn, modes: Modes::from_bits(back.modes as u8) };
+                    catalog.barriers().set(back.table, holder);
+                }
+                GatewayResponse::default()
+            }
+            Some(Body::Signal(signal)) => {
+                GatewayResponse { signalled: self.backends.signal(&signal), ..GatewayResponse::default() }
+            }
+            Some(Body::Counters(request)) if request.analysed_oid != 0 => {
+                self.counters().clear(Counter::ModifiedRows, request.analysed_oid);
+                GatewayResponse::default()
+            }
+            Some(Body::Counters(request)) if request.reset || request.reset_oid != 0 => {
+                self.backends.count_times(self.counters(), self.now_us());
+                let only = Some(request.reset_oid).filter(|oid| *oid != 0);
+                self.catalog
+                    .get()
+                    .into_iter()
+                    .for_each(|catalog| self.counters().reset(&catalog.of(request.database_id), only, self.now_us()));
+                GatewayResponse::default()
+            }
+            Some(Body::Counters(_)) => {
+                self.backends.count_times(self.counters(), self.now_us());
+                GatewayResponse { counters: self.counters().list(), ..GatewayResponse::default() }
+            }
+            Some(Body::Statements(request)) => {
+                GatewayResponse { statements: self.statements().answer(&request), ..GatewayResponse::default() }
+            }
+            Some(Body::ListJobs(_)) => {
+                let (store_id, jobs) = (self.client().local_store().unwrap_or_default().0, self.client().jobs().list());
+                let jobs = jobs.into_iter().map(|job| JobStatus { store_id, ..job }).collect();
+                GatewayResponse { jobs, ..GatewayResponse::default() }
+            }
+            Some(Body::Poke(_)) => {
+                self.channels.poke();
+                GatewayResponse::default()
+            }
+            None => GatewayResponse::default(),
+        }
+    }
+}

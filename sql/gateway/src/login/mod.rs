@@ -1,0 +1,179 @@
+//! Decides whether and how a client must authenticate. The exchange itself is in `server::pgwire::login`. Pure logic,
+//! without I/O.
+//!
+//! The first of the [`rules`] that matches the client names the method. `ALTER SYSTEM SET hba` replaces the default rule:
+//!
+//! ```text
+//!   host all all all scram-sha-256
+//!   host all all all trust             only on a trusting node (demo, --insecure), and only until a role has a password
+//! ```
+//!
+//! An unknown role, an expired password and a role without a password all get a mock SCRAM exchange that cannot
+//! succeed, so the exchange does not reveal which roles exist. Roles and rules are part of the catalog, and a gateway
+//! without a catalog lease admits no client.
+
+pub mod rules;
+pub mod throttle;
+mod verifier;
+
+use self::rules::{BadRule, ClientCert, Method, Rule};
+pub use self::{
+    rules::LoginRequest,
+    verifier::{Md5Hash, Verifier},
+};
+use catalog::{
+    Role, Roles,
+    error::{SqlError, SqlResult, SqlState},
+};
+
+/// The authentication that is required of a client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RequiredCredential {
+    /// None: the client is trusted, or identified by its certificate.
+    None,
+    /// A SCRAM exchange against this verifier.
+    Password(Verifier),
+    /// An MD5 challenge against this hash.
+    Md5Password(Md5Hash),
+}
+
+/// Parses login rules. Fails with 22023 for an invalid line, and 0A000 for a PostgreSQL feature that is not supported.
+pub fn parse_rules(text: &str) -> SqlResult<Vec<Rule>> {
+    rules::parse(text).map_err(|(line, bad)| {
+        let error = match bad {
+            BadRule::Invalid(message) => SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message),
+            BadRule::Unsupported(what) => SqlError::unsupported(what),
+        };
+        error.with_place(format!("line {line} of the login rules"))
+    })
+}
+
+/// Returns the login rules in force on a node: the configured ones, or else the default.
+pub fn rules_in_force(roles: &Roles, trusting: bool) -> SqlResult<Vec<Rule>> {
+    let default =
+        if trusting && !roles.has_passwords() { "host all all all trust" } else { "host all all all scram-sha-256" };
+    parse_rules(roles.login_rules.as_deref().unwrap_or(default))
+}
+
+/// Returns how the client must authenticate, or 28000 if the rules reject it. `now_us` (microseconds since 1970 UTC)
+/// decides password expiry.
+pub(crate) fn proof(
+    roles: &Roles,
+    trusting: bool,
+    applicant: &LoginRequest<'_>,
+    now_us: i64,
+) -> SqlResult<RequiredCredential> {
+    let LoginRequest { user, database, address, tls, certificate } = *applicant;
+    let refused = |message: &str| SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).fatal();
+    let encryption = if tls { "SSL encryption" } else { "no encryption" };
+    let client = format!("host \"{address}\", user \"{user}\", database \"{database}\", {encryption}");
+    // For `+role` in a rule only real membership counts: a superuser is not implicitly a member of every role.
+    let is_member = |of: &str| {
+        roles
+            .named(user)
+            .zip(roles.named(of))
+            .is_some_and(|(user, of)| roles.reached(user.oid, false).contains(&of.oid))
+    };
+    let rule = rules_in_force(roles, trusting)?.into_iter().find(|rule| rule.matches(applicant, is_member));
+    let rule = rule.ok_or_else(|| refused(&format!("no pg_hba.conf entry for {client}")))?;
+    match (rule.method, rule.client_cert, certificate) {
+        (Method::Reject, ..) => Err(refused(&format!("pg_hba.conf rejects connection for {client}"))),
+        (_, Some(_), None) => Err(refused("connection requires a valid client certificate")),
+        (_, Some(ClientCert::VerifyFull), Some(name)) if name != user => {
+            Err(refused(&format!("certificate authentication failed for user \"{user}\"")))
+        }
+        (Method::Trust | Method::Cert, ..) => Ok(RequiredCredential::None),
+        (Method::Scram | Method::Md5, ..) if !roles.has_passwords() => Err(refused("no role has a password yet")
+            .with_hint("Set the first one with: flaredb ctl login set-password postgres")),
+        (Method::Scram | Method::Md5, ..) => Ok(password_of(roles, user, rule.method, now_us)),
+    }
+}
+
+fn password_of(roles: &Roles, user: &str, method: Method, now_us: i64) -> RequiredCredential {
+    let counts = |role: &&Role| role.valid_until_us.is_none_or(|until| until >= now_us);
+    let stored = roles.named(user).filter(counts).and_then(|role| role.verifier.as_deref()).unwrap_or_default();
+    match Md5Hash::parse(stored).filter(|_| method == Method::Md5) {
+        Some(hash) => RequiredCredential::Md5Password(hash),
+        None => {
+            RequiredCredential::Password(stored.parse().unwrap_or_else(|_| Verifier::of_nobody(user, &roles.secret)))
+        }
+    }
+}
+
+/// Returns the role of a client that has authenticated as `user`. Fails with 28000 if the role does not exist or may
+/// not log in.
+pub fn admit<'a>(roles: &'a Roles, user: &str) -> SqlResult<&'a Role> {
+    let message = match roles.named(user) {
+        Some(role) if role.can_login => return Ok(role),
+        Some(_) => format!("role \"{user}\" is not permitted to log in"),
+        None => format!("role \"{user}\" does not exist"),
+    };
+    Err(SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).fatal())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The verifier that PostgreSQL 15 stores for the password `pencil`.
+    const PENCIL: &str = "SCRAM-SHA-256$4096:j1uwClq3o7JskftfXS0AzQ==$wDceMF7ZhrRHVpQ8j6tes4Ev56tSrCdx8RmAxseFWmU=:\
+                          v+bZGalKcASN9X/wU6D6XqenxD3hwQVt5efgQJkqtVI=";
+
+    #[test]
+    fn verifiers_are_read_as_postgresql_writes_them() {
+        let verifier: Verifier = PENCIL.parse().unwrap();
+        assert_eq!((verifier.iterations, verifier.salt.len(), verifier.stored_key.len()), (4096, 16, 32));
+        assert_eq!(format!("{verifier:?}"), "Verifier { iterations: 4096, .. }", "keys are nobody's business");
+        let wrong = ["", "md5c8f4b0fd8a5a8d5f2d1a7c6e5b4a3f2e", &PENCIL[..60], &PENCIL.replace("4096", "0")];
+        for text in wrong {
+            assert!(text.parse::<Verifier>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_md5_hash_counts_only_under_the_method_md5() {
+        let (mut roles, hash) = (Roles::default(), Md5Hash::of("pencil", "postgres"));
+        roles.all[0].verifier = Some(hash.clone().into_text());
+        assert_eq!(password_of(&roles, "postgres", Method::Md5, 0), RequiredCredential::Md5Password(hash.clone()));
+        let nobody = RequiredCredential::Password(Verifier::of_nobody("postgres", b""));
+        assert_eq!(password_of(&roles, "postgres", Method::Scram, 0), nobody);
+        let response = postgres_protocol::authentication::md5_hash(b"postgres", b"pencil", [1, 2, 3, 4]);
+        assert!(hash.accepts(&[1, 2, 3, 4], &response) && !hash.accepts(&[1, 2, 3, 5], &response));
+    }
+
+    #[test]
+    fn strangers_have_a_salt_of_their_own() {
+        let nobody = |user| Verifier::of_nobody(user, b"known to the cluster");
+        assert_eq!(nobody("ann"), nobody("ann"));
+        assert_ne!(nobody("ann").salt, nobody("bob").salt);
+    }
+
+    #[test]
+    fn from_the_first_password_on_everybody_is_asked() {
+        let mut roles = Roles::default();
+        let applicant = |user| LoginRequest {
+            user,
+            database: "postgres",
+            address: [127, 0, 0, 1].into(),
+            tls: false,
+            certificate: None,
+        };
+        assert!(
+            proof(&roles, false, &applicant("postgres"), 5).is_err(),
+            "only a trusting node admits without a password"
+        );
+        let proof = |roles: &Roles, user, now_us| proof(roles, true, &applicant(user), now_us).unwrap();
+        assert_eq!(proof(&roles, "postgres", 5), RequiredCredential::None);
+        assert!(admit(&roles, "ann").is_err());
+        roles.all[0].verifier = Some(PENCIL.to_owned());
+        roles.all[0].valid_until_us = Some(5);
+        let own = RequiredCredential::Password(PENCIL.parse().unwrap());
+        assert_eq!(proof(&roles, "postgres", 5), own);
+        for (user, now_us) in [("postgres", 6), ("ann", 5)] {
+            assert_eq!(proof(&roles, user, now_us), RequiredCredential::Password(Verifier::of_nobody(user, b"")));
+        }
+        assert!(admit(&roles, "postgres").is_ok() && admit(&roles, "ann").is_err());
+        roles.all[0].can_login = false;
+        assert!(admit(&roles, "postgres").is_err());
+    }
+}

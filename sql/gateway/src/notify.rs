@@ -1,0 +1,249 @@
+//! LISTEN and NOTIFY across all nodes, with PostgreSQL's guarantees: a notification is delivered if and only if its
+//! transaction commits, in commit order, to every listener.
+//!
+//! ```text
+//!   COMMIT   lock the counter row ─► write the notifications under the next numbers ─► commit ─► wake all gateways
+//!   gateway  when woken, or on a timer: counter changed? ─► read the new notifications ─► deliver to its sessions
+//! ```
+//!
+//! The counter row serialises the commits of notifying transactions, like PostgreSQL's lock on its queue. The wake-up
+//! message only reduces latency, because gateways also poll.
+//!
+//! Notifications are numbered without gaps, so a gateway notices if some were deleted before it read them. It then
+//! terminates its listening sessions, so that the loss is not silent.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use catalog::error::{SqlError, SqlResult, SqlState};
+use futures::{FutureExt, future::select};
+use kv::{CommitOptions, CommitTsFloor, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+
+use crate::{
+    backend::Backend,
+    config::GatewayConfig,
+    notification::{Change, Notification, decode, encode, newest_key, number_of, sent_after, sent_key},
+};
+
+/// How often a gateway polls for new notifications. Bounds the delay if the sender's wake-up message is lost.
+const ASK_EVERY: Duration = Duration::from_millis(500);
+/// How long notifications are stored. A gateway that cannot read for this long may miss some.
+const KEPT: Duration = Duration::from_secs(60);
+/// How long a COMMIT waits for its notifications to reach the listeners of its own gateway.
+const OWN_PATIENCE: Duration = Duration::from_secs(1);
+
+fn damaged() -> SqlError {
+    SqlError::new(SqlState::DATA_CORRUPTED, "a notification's record is damaged")
+}
+
+fn number(value: Option<Bytes>) -> SqlResult<u64> {
+    let Some(value) = value else { return Ok(0) };
+    value[..].try_into().map(u64::from_be_bytes).map_err(|_| damaged())
+}
+
+/// Writes a session's notifications in its transaction, just before the commit. Returns the number of the last one.
+pub async fn write(txn: &Txn, backend: &Backend, said: Vec<(String, String)>) -> SqlResult<u64> {
+    let label = Bytes::from_static(b"NOTIFY");
+    let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Wait, absent: true, label };
+    let locked = txn.lock_rows(&[newest_key()], &lock).await?;
+    let mut newest = number(locked.into_iter().next().and_then(|row| row.value))?;
+    for (channel, payload) in said {
+        newest += 1;
+        let channel = backend.channel(&channel);
+        txn.put(sent_key(newest), encode(&Notification { pid: backend.pid, channel, payload }))?;
+    }
+    txn.put(newest_key(), newest.to_be_bytes().to_vec())?;
+    Ok(newest)
+}
+
+/// The listening sessions of a gateway, and the delivery of notifications to them.
+pub struct Channels {
+    config: GatewayConfig,
+    state: Mutex<State>,
+    poked: Notify,
+    /// The number of the last delivered notification; `None` while no session listens.
+    seen: watch::Sender<Option<u64>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Each listening session with its channels, by process id.
+    listeners: BTreeMap<u32, (Arc<Backend>, BTreeSet<String>)>,
+}
+
+impl Channels {
+    /// Creates the registry, without listeners.
+    pub(crate) fn new(config: GatewayConfig) -> Arc<Self> {
+        let (seen, poked) = (watch::Sender::new(None), Notify::new());
+        Arc::new(Channels { config, state: Mutex::default(), poked, seen })
+    }
+
+    /// Applies a committed transaction's LISTENs and UNLISTENs. Every notification committed after a LISTEN is
+    /// delivered.
+    pub async fn apply(self: &Arc<Self>, backend: &Arc<Backend>, changes: Vec<Change>) -> SqlResult<()> {
+        for change in changes {
+            match change {
+                Change::Listen(channel) => self.listen(backend, backend.channel(&channel)).await?,
+                Change::Unlisten(channel) => self.unlisten(backend.pid, Some(&backend.channel(&channel))),
+                Change::UnlistenAll => self.unlisten(backend.pid, None),
+            }
+        }
+        Ok(())
+    }
+
+    async fn listen(self: &Arc<Self>, backend: &Arc<Backend>, channel: String) -> SqlResult<()> {
+        let newest = number(self.config.client.get_latest(&newest_key()).await?)?;
+        let mut state = self.state.lock();
+        let listener = state.listeners.entry(backend.pid).or_insert_with(|| (Arc::clone(backend), BTreeSet::new()));
+        listener.1.insert(channel);
+        // Start the delivery task if none is running. The `state` lock is still held, so a running task cannot decide
+        // to stop in the meantime.
+        if self.seen.borrow().is_none() {
+            self.seen.send_replace(Some(newest));
+            let this = Arc::clone(self);
+            self.config.spawn.spawn(async move { this.follow().await }.boxed());
+        }
+        Ok(())
+    }
+
+    /// Returns the channel at `place` among those on which a session listens, in the order of their names.
+    pub fn channel_of(&self, backend: &Backend, place: usize) -> Option<String> {
+        let state = self.state.lock();
+        let stored = state.listeners.get(&backend.pid)?.1.iter().nth(place)?;
+        catalog::database::own(backend.database.id, stored).map(str::to_owned)
+    }
+
+    /// Unsubscribes a session from a channel, or from all channels for `None`.
+    pub fn unlisten(&self, pid: u32, channel: Option<&str>) {
+        let mut state = self.state.lock();
+        let Some((_, channels)) = state.listeners.get_mut(&pid) else { return };
+        match channel {
+            Some(channel) => drop(channels.remove(channel)),
+            None => channels.clear(),
+        }
+        if channels.is_empty() {
+            state.listeners.remove(&pid);
+        }
+    }
+
+    /// Wakes all gateways after a local session has committed the notifications `first` to `last`. Waits briefly for
+    /// local delivery, so that local listeners get them before the COMMIT is answered.
+    pub async fn sent(self: &Arc<Self>, first: u64, last: u64) {
+        self.poke();
+        let client = self.config.client.clone();
+        let poke = async move {
+            if let Err(error) = client.poke_listeners().await {
+                tracing::debug!(%error, "other nodes were not told of notifications; they ask by themselves");
+            }
+        };
+        self.config.spawn.spawn(poke.boxed());
+        self.forget_later(first, last);
+        if !self.state.lock().listeners.is_empty() {
+            let mut seen = self.seen.subscribe();
+            let told = seen.wait_for(|seen| seen.is_none_or(|seen| seen >= last)).map(|_| ());
+            select(std::pin::pin!(told), self.config.clock.sleep(OWN_PATIENCE)).await;
+        }
+    }
+
+    /// Wakes the delivery task, because there may be new notifications.
+    pub(crate) fn poke(&self) {
+        self.poked.notify_one();
+    }
+
+    fn forget_later(&self, first: u64, last: u64) {
+        let GatewayConfig { client, clock, .. } = self.config.clone();
+        let forget = async move {
+            clock.sleep(KEPT).await;
+            let forgotten = async {
+                let txn = client.begin().await?;
+                (first..=last).try_for_each(|number| txn.delete(sent_key(number)))?;
+                txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await
+            };
+            if let Err(error) = forgotten.await {
+                // The old notifications stay stored. That is harmless, because listeners only read newer ones.
+                tracing::warn!(first, last, %error, "old notifications were not deleted");
+            }
+        };
+        self.config.spawn.spawn(forget.boxed());
+    }
+
+    /// Delivers new notifications as long as any session listens.
+    async fn follow(&self) {
+        loop {
+            select(std::pin::pin!(self.poked.notified()), self.config.clock.sleep(ASK_EVERY)).await;
+            let position = {
+                let state = self.state.lock();
+                if state.listeners.is_empty() {
+                    self.seen.send_replace(None);
+                    return;
+                }
+                self.seen.borrow().unwrap_or_default()
+            };
+            match self.news(position).await {
+                Ok(None) => {}
+                Ok(Some(news)) => {
+                    let last = position + news.len() as u64;
+                    self.hand_out(&news);
+                    self.seen.send_replace(Some(last));
+                }
+                Err(error) if error.sqlstate == SqlState::OUT_OF_MEMORY => self.lose(&error),
+                Err(error) => tracing::warn!(%error, "notifications were not read; they are asked for again"),
+            }
+        }
+    }
+
+    /// Returns all notifications after `position`, or `None` if there are none. Fails with 53200 if some are already
+    /// deleted.
+    async fn news(&self, position: u64) -> SqlResult<Option<Vec<Notification>>> {
+        let client = &self.config.client;
+        if number(client.get_latest(&newest_key()).await?)? == position {
+            return Ok(None);
+        }
+        let txn = client.begin().await?;
+        let newest = number(txn.get(&newest_key()).await?)?;
+        let mut scan = txn.scan(ScanOptions { range: sent_after(position), ..ScanOptions::default() });
+        let mut news = Vec::new();
+        while let Some(page) = scan.next_page().await? {
+            for (key, value) in page.rows {
+                if number_of(&key) != Some(position + news.len() as u64 + 1) {
+                    return Err(lost());
+                }
+                news.push(decode(value).ok_or_else(damaged)?);
+            }
+        }
+        if position + (news.len() as u64) < newest {
+            return Err(lost());
+        }
+        Ok(Some(news))
+    }
+
+    fn hand_out(&self, news: &[Notification]) {
+        let state = self.state.lock();
+        for (backend, channels) in state.listeners.values() {
+            for notification in news.iter().filter(|notification| channels.contains(&notification.channel)) {
+                backend.tell(notification.clone());
+            }
+        }
+    }
+
+    /// Terminates all listening sessions, because they have missed notifications.
+    fn lose(&self, why: &SqlError) {
+        let mut state = self.state.lock();
+        for (_, (backend, _)) in std::mem::take(&mut state.listeners) {
+            backend.cancel.terminate(why.clone());
+        }
+    }
+}
+
+fn lost() -> SqlError {
+    SqlError::new(SqlState::OUT_OF_MEMORY, "terminating connection because notifications were lost")
+        .with_detail(format!("This node did not follow for {} seconds.", KEPT.as_secs()))
+        .with_hint("Connect again, LISTEN again, and look at what the notifications would have been about.")
+        .fatal()
+}

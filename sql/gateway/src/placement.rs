@@ -1,0 +1,35 @@
+//! Sends the replica placement rules in the catalog to PD.
+//!
+//! The gateway that commits a schema change sends the rules before it answers the client. It may die before that, so
+//! every gateway also resends the newest rules periodically. PD keeps the rules of the highest catalog version.
+
+use catalog::{CatalogSnapshot, error::SqlResult, store};
+
+use super::Gateway;
+
+impl Gateway {
+    /// Sends the replica placement rules to PD after a catalog change. Does nothing if neither the old catalog `before`
+    /// nor the new one has any rules.
+    pub(crate) async fn announce_placement(&self, before: &CatalogSnapshot) {
+        if (self.known_catalog().has_placement() || before.has_placement())
+            && let Err(error) = self.send_placement().await
+        {
+            tracing::warn!(%error, "PD does not have the newest placement rules yet");
+        }
+    }
+
+    /// Sends PD the current replica placement rules. If this node's catalog is out of date, first publishes the newest
+    /// committed version, in case the node that committed it failed to.
+    pub async fn reconcile_placement(&self) -> SqlResult<()> {
+        let committed = store::version(&self.client().begin().await?).await?;
+        if committed > self.known_catalog().version {
+            self.publish(committed.into()).await?;
+        }
+        self.send_placement().await
+    }
+
+    async fn send_placement(&self) -> SqlResult<()> {
+        let rules = self.known_catalog().placement_rules()?;
+        Ok(self.config.pd.set_placement_rules(rules).await?)
+    }
+}

@@ -1,0 +1,44 @@
+//! Caches catalog snapshots by user and search path, so that the sessions of a node can share them.
+
+use std::sync::Arc;
+
+use catalog::{CatalogSnapshot, aging_cache::AgingCache, snapshot::SearchPathAndRole};
+use parking_lot::Mutex;
+
+/// Maximum number of cached combinations of user and search path. Each cached catalog holds a pointer per object.
+const MAX_SHARED: usize = 64;
+
+/// An LRU cache of catalog snapshots, one for each combination of user and search path. Sessions that share a snapshot
+/// also share the data derived from it, such as name lookup tables and system table rows.
+pub struct SeenCatalogs(Mutex<AgingCache<SearchPathAndRole, Arc<CatalogSnapshot>>>);
+
+impl Default for SeenCatalogs {
+    fn default() -> Self {
+        SeenCatalogs(Mutex::new(AgingCache::new(MAX_SHARED)))
+    }
+}
+
+impl SeenCatalogs {
+    pub fn of(&self, catalog: &Arc<CatalogSnapshot>, searched: SearchPathAndRole) -> Arc<CatalogSnapshot> {
+        if *catalog.searched() == searched {
+            return Arc::clone(catalog);
+        }
+        if catalog.private || !searched.snapshot_partitions.is_empty() {
+            let mut seen = catalog.seen_from(searched);
+            seen.private = true;
+            return Arc::new(seen);
+        }
+        if let Some(known) = self.0.lock().get(&searched).filter(|known| known.version == catalog.version) {
+            return Arc::clone(known);
+        }
+        let seen = Arc::new(catalog.seen_from(searched.clone()));
+        self.0.lock().push(searched, Arc::clone(&seen));
+        seen
+    }
+
+    /// Evicts the snapshots that no session has asked for since the previous call.
+    pub fn evict_unused(&self) {
+        // The variable frees the snapshots after the mutex is released.
+        let _evicted = self.0.lock().evict_unused();
+    }
+}

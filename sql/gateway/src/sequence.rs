@@ -1,0 +1,389 @@
+//! `nextval`, `currval`, `lastval` and `setval` at run time.
+//!
+//! ```text
+//!   nextval ──► Sequences (a session: currval, lastval) ──► Pools (a node) ── a transaction of its own ──► the sequence's value
+//! ```
+//!
+//! A node runs at most one reservation per sequence at a time. It reserves as many values as all waiters need, or CACHE
+//! values if that is more, so concurrent sessions share a commit. Without CACHE a node keeps no values: they are issued
+//! in request order across all nodes, and `setval` takes effect at once. Cached values are lost when the node stops.
+//!
+//! For a heavily used sequence, some values are committed in advance, and the Raft leader of the sequence's key hands
+//! them out from memory ([`kv::Tickets`]). They are still issued in request order.
+//!
+//! A statement that calls `nextval` many times reserves ahead, and returns the unused values at its end.
+//!
+//! `nextval` and `setval` lock the sequence in ROW EXCLUSIVE mode until their transaction ends. The gateway grants that
+//! mode locally, without a message to another node.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    fmt,
+    num::NonZeroUsize,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, FenceOutcome, SchemaFence,
+    descriptor::TEMPORARY,
+    error::{SqlError, SqlResult, SqlState},
+    sequence::Sequence,
+    shared_map::SharedMap,
+    store,
+    table_locks::Mode,
+};
+use lru::LruCache;
+use parking_lot::Mutex;
+
+use crate::table_locks::{TableLockRequest, TableLocks, WeakLockRequest};
+
+/// Maximum number of sequences for which one node keeps reserved values. The least recently used one loses its values.
+const MAX_POOLS: NonZeroUsize = NonZeroUsize::new(10_000).expect("not zero");
+/// Maximum number of values in one reservation. They are held in memory.
+const MAX_RESERVED: u64 = 100_000;
+
+/// Controls the prefetching of sequence values, which begins after `AHEAD.start` calls of `nextval` in a statement.
+/// Each batch is as large as the number of calls so far, up to `AHEAD.end`.
+const AHEAD: std::ops::Range<u64> = 32..1024;
+
+/// How many extra values of a heavily used sequence are reserved at a time, like PostgreSQL's `SEQ_LOG_VALS`. The Raft
+/// leader hands them out from memory, so a leader change leaves a gap in the sequence.
+const SPARE_VALUES: u64 = 32;
+/// A sequence counts as heavily used once this node has recently reserved values of it this many times. Extra values
+/// are then reserved in advance.
+const BUSY_RESERVATIONS: u64 = 128;
+/// The decay interval of a sequence's count of recent reservations. The count drops by one for each such interval that
+/// passes without a reservation.
+const BUSY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A leaky bucket that measures how often this node reserves values of a sequence.
+#[derive(Default)]
+struct ReservationRate {
+    count: u64,
+    /// When this node last reserved values of the sequence, in milliseconds by PD's clock.
+    last_ms: u64,
+}
+
+impl ReservationRate {
+    /// Counts a reservation, and returns whether the sequence is busy.
+    fn record(&mut self, now_ms: u64) -> bool {
+        let pause_ms = now_ms.saturating_sub(std::mem::replace(&mut self.last_ms, now_ms));
+        let leaked = pause_ms / BUSY_INTERVAL.as_millis() as u64;
+        self.count = (self.count.saturating_sub(leaked) + 1).min(2 * BUSY_RESERVATIONS);
+        self.count >= BUSY_RESERVATIONS
+    }
+}
+
+/// Values of one sequence that this node has reserved.
+#[derive(Default)]
+struct Pool {
+    values: Mutex<VecDeque<i64>>,
+    waiting: AtomicU64,
+    reserving: tokio::sync::Mutex<ReservationRate>,
+}
+
+/// Subtracts a request from the pool's `waiting` count when the request completes or is cancelled.
+struct DemandGuard<'a>(&'a Pool, u64);
+
+impl Drop for DemandGuard<'_> {
+    fn drop(&mut self) {
+        self.0.waiting.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
+impl Pool {
+    fn take(&self, into: &mut Vec<i64>, count: usize) -> bool {
+        let mut values = self.values.lock();
+        let taken = values.len().min(count - into.len());
+        into.extend(values.drain(..taken));
+        into.len() == count
+    }
+}
+
+/// The sequence values that a node has reserved.
+pub struct Pools {
+    client: kv::Client,
+    /// The pool of reserved values of each sequence. The key includes the sequence's version, so that values reserved
+    /// before an ALTER SEQUENCE are not used after it.
+    pools: Mutex<LruCache<(u32, u64), Arc<Pool>>>,
+}
+
+impl Pools {
+    /// Creates an empty set of pools.
+    pub fn new(client: kv::Client) -> Self {
+        Pools { client, pools: Mutex::new(LruCache::new(MAX_POOLS)) }
+    }
+
+    fn pool(&self, sequence: &Sequence) -> Arc<Pool> {
+        let mut pools = self.pools.lock();
+        Arc::clone(pools.get_or_insert((sequence.value_id, sequence.version), Arc::default))
+    }
+
+    async fn take(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
+        let pool = self.pool(sequence);
+        let mut values = Vec::with_capacity(count);
+        pool.waiting.fetch_add(count as u64, Ordering::Relaxed);
+        let _waiting = DemandGuard(&pool, count as u64);
+        while !pool.take(&mut values, count) {
+            let mut rate = pool.reserving.lock().await;
+            if pool.take(&mut values, count) {
+                break;
+            }
+            let wanted = pool.waiting.load(Ordering::Relaxed).max(count as u64) - values.len() as u64;
+            let wanted = wanted.max(sequence.options.cache as u64).min(MAX_RESERVED);
+            let is_busy = rate.record(self.client.recent_timestamp(BUSY_INTERVAL / 4).await?.physical_ms());
+            let spare = if is_busy && sequence.options.cache == 1 { SPARE_VALUES } else { 0 };
+            let block = store::reserve_with_spare(&self.client, sequence, wanted, spare).await?;
+            pool.values.lock().extend(block.values());
+        }
+        Ok(values)
+    }
+
+    async fn set(&self, sequence: &Sequence, value: i64, called: bool) -> SqlResult<()> {
+        let pool = self.pool(sequence);
+        let _reserving = pool.reserving.lock().await;
+        store::set_value(&self.client, sequence, value, called).await?;
+        pool.values.lock().clear();
+        Ok(())
+    }
+}
+
+/// A session's sequence state.
+pub struct Sequences {
+    pools: Arc<Pools>,
+    seen: Mutex<SessionValues>,
+    /// Whether the running statement is in a read-only transaction.
+    read_only: AtomicBool,
+    lock_owner: Mutex<Option<LockOwner>>,
+    lock_timeout: Mutex<Option<Duration>>,
+}
+
+/// The open transaction of a session, which owns the locks on the sequences that the session uses.
+#[derive(Clone)]
+pub struct LockOwner {
+    pub txn: kv::Txn,
+    pub fence: Arc<SchemaFence>,
+    pub tables: Arc<TableLocks>,
+}
+
+/// What `currval` and `lastval` return in a session. A copy costs O(1).
+#[derive(Clone, Default)]
+pub struct CurrentValues {
+    /// The `currval` of each sequence, by its id.
+    values: SharedMap<u32, i64>,
+    /// The id of the sequence of the last `nextval`.
+    last: Option<u32>,
+}
+
+#[derive(Default)]
+struct SessionValues {
+    current: CurrentValues,
+    /// The sequence values that the running statement has reserved in advance, by sequence id.
+    ahead: BTreeMap<u32, (Sequence, VecDeque<i64>)>,
+}
+
+impl SessionValues {
+    fn ahead_of(&mut self, sequence: &Sequence) -> Option<&mut VecDeque<i64>> {
+        let (known, values) = self.ahead.get_mut(&sequence.id)?;
+        ((known.value_id, &known.options) == (sequence.value_id, &sequence.options)).then_some(values)
+    }
+}
+
+impl fmt::Debug for Sequences {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Sequences")
+    }
+}
+
+impl Sequences {
+    /// Creates the sequence state of a new session.
+    pub fn new(pools: Arc<Pools>) -> Self {
+        Sequences {
+            pools,
+            seen: Mutex::default(),
+            read_only: AtomicBool::default(),
+            lock_owner: Mutex::default(),
+            lock_timeout: Mutex::default(),
+        }
+    }
+
+    /// Sets the transaction that owns the sequence locks; `None` when it ends.
+    pub fn set_lock_owner(&self, owner: Option<LockOwner>) {
+        *self.lock_owner.lock() = owner;
+    }
+
+    /// Sets `lock_timeout` for the statements from now on.
+    pub fn set_lock_timeout(&self, timeout: Option<Duration>) {
+        *self.lock_timeout.lock() = timeout;
+    }
+
+    /// Locks a sequence in `mode`, one of the modes of queries and DML, and returns its current definition. Fails with
+    /// 40P01 on a deadlock, 55P03 at the lock timeout, and 42P01 if the sequence was dropped.
+    async fn lock(&self, sequence: &Sequence, mode: Mode) -> SqlResult<Sequence> {
+        loop {
+            let LockOwner { txn, fence, tables } = {
+                let owner = self.lock_owner.lock();
+                let Some(owner) = owner.as_ref() else { return Ok(Arc::clone(sequence)) };
+                if owner.fence.enter(&[(sequence.id, mode)], false, 0, || 0) == FenceOutcome::Yes {
+                    return match owner.tables.catalog().sequence(sequence.id) {
+                        Some(newest) if newest.version > sequence.version => Ok(Arc::clone(newest)),
+                        None if sequence.published => Err(SqlError::undefined_table(&sequence.name)),
+                        _ => Ok(Arc::clone(sequence)),
+                    };
+                }
+                owner.clone()
+            };
+            let timeout = *self.lock_timeout.lock();
+            let ask =
+                TableLockRequest { wait: true, timeout, label: Bytes::from(format!("sequence {}", sequence.name)) };
+            let wanted = WeakLockRequest { table: sequence.id, mode, held: fence.held(sequence.id) };
+            fence.wants(Some((sequence.id, mode)));
+            let waited = Box::pin(tables.wait(&txn, wanted, &ask)).await;
+            fence.wants(None);
+            waited?;
+        }
+    }
+
+    /// Records whether the transaction is read-only, in which case `nextval` and `setval` fail for permanent sequences.
+    pub fn set_read_only(&self, read_only: bool) {
+        self.read_only.store(read_only, Ordering::Relaxed);
+    }
+
+    /// Fails with 25006 for a change of a permanent sequence in a read-only transaction.
+    fn check_writable(&self, sequence: &Sequence, function: &str) -> SqlResult<()> {
+        let is_refused = self.read_only.load(Ordering::Relaxed) && !sequence.schema.starts_with(TEMPORARY);
+        if is_refused { Err(SqlError::read_only(function)) } else { Ok(()) }
+    }
+
+    /// Calls `nextval` `count` times. Fails with 2200H at the sequence's limit, and 42P01 if it was dropped.
+    pub async fn next(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
+        self.check_writable(sequence, "nextval()")?;
+        let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
+        self.draw(sequence, count).await
+    }
+
+    async fn draw(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
+        let ahead =
+            self.seen.lock().ahead_of(sequence).map(|ahead| Vec::from_iter(ahead.drain(..count.min(ahead.len()))));
+        let mut values = ahead.unwrap_or_default();
+        if values.len() < count {
+            values.extend(Box::pin(self.pools.take(sequence, count - values.len())).await?);
+        }
+        if let Some(last) = values.last() {
+            let mut seen = self.seen.lock();
+            seen.current.values.insert(sequence.id, *last);
+            seen.current.last = Some(sequence.id);
+        }
+        Ok(values)
+    }
+
+    /// Runs `nextval` for a statement that has already called it `calls` times. After many calls, values are reserved
+    /// in batches, so call [`Sequences::give_back`] at the statement's end to return the unused ones.
+    pub async fn next_of_many(&self, sequence: &Sequence, calls: u64) -> SqlResult<i64> {
+        self.check_writable(sequence, "nextval()")?;
+        let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
+        let is_plain = sequence.options.cache == 1 && !sequence.options.cycle;
+        if is_plain && calls >= AHEAD.start && self.seen.lock().ahead_of(sequence).is_none_or(|ahead| ahead.is_empty())
+        {
+            let block = Box::pin(store::reserve(&self.pools.client, sequence, calls.min(AHEAD.end))).await?;
+            self.seen.lock().ahead.insert(sequence.id, (Arc::clone(sequence), block.values().collect()));
+        }
+        self.draw(sequence, 1).await?.pop().ok_or_else(|| SqlError::internal("nothing was drawn"))
+    }
+
+    /// Gives back the sequence values that the statement has reserved but not used. If that fails or is cancelled, the
+    /// sequence just has a gap.
+    pub fn give_back(&self) -> impl Future<Output = ()> {
+        let ahead = std::mem::take(&mut self.seen.lock().ahead);
+        async move {
+            for (sequence, values) in ahead.into_values() {
+                let used = values.front().and_then(|next| next.checked_sub(sequence.options.increment));
+                let Some((used, reserved)) = used.zip(values.back().copied()) else { continue };
+                if let Err(error) = store::give_back(&self.pools.client, &sequence, used, reserved).await {
+                    tracing::debug!(sequence = sequence.name, %error, "values were not given back");
+                }
+            }
+        }
+    }
+
+    /// Returns a sequence's latest state, ignoring the snapshot of `txn` because sequences are not transactional. Only
+    /// an AS OF SYSTEM TIME transaction reads the state at its snapshot.
+    pub async fn value(&self, txn: &kv::Txn, sequence: &Sequence) -> SqlResult<catalog::sequence::Value> {
+        if txn.is_historical() {
+            return store::sequence_value(txn, sequence).await;
+        }
+        let sequence = &self.lock(sequence, Mode::AccessShare).await?;
+        self.give_back().await;
+        store::current_value(&self.pools.client, sequence).await
+    }
+
+    /// Discards the sequence values that an interrupted statement reserved in advance. Called when a statement begins.
+    pub fn forget_ahead(&self) {
+        self.seen.lock().ahead.clear();
+    }
+
+    /// Implements `currval`. Fails with 55000 if the session has not called `nextval` on this sequence yet.
+    pub fn current(&self, sequence: &Sequence) -> SqlResult<i64> {
+        self.seen.lock().current.values.get(&sequence.id).copied().ok_or_else(|| {
+            not_yet(format!("currval of sequence \"{}\" is not yet defined in this session", sequence.name))
+        })
+    }
+
+    /// Returns the sequence whose current value `lastval` gives. Fails with 55000 if the session has not called
+    /// `nextval` yet, or if the sequence of its last call has been dropped.
+    pub fn last(&self, catalog: &CatalogSnapshot) -> SqlResult<Sequence> {
+        let last = self.seen.lock().current.last.and_then(|id| catalog.sequence(id)).cloned();
+        last.ok_or_else(|| not_yet("lastval is not yet defined in this session".to_owned()))
+    }
+
+    /// Implements `setval`. Fails with 22003 for a value outside of the sequence's limits.
+    pub async fn set(&self, sequence: &Sequence, value: i64, called: bool) -> SqlResult<i64> {
+        self.check_writable(sequence, "setval()")?;
+        let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
+        sequence.check(value)?;
+        self.seen.lock().ahead.remove(&sequence.id);
+        self.pools.set(sequence, value, called).await?;
+        if called {
+            self.seen.lock().current.values.insert(sequence.id, value);
+        }
+        Ok(value)
+    }
+
+    /// Returns what `currval` and `lastval` give now.
+    pub fn current_values(&self) -> CurrentValues {
+        self.seen.lock().current.clone()
+    }
+
+    /// Makes `currval` and `lastval` give `values` again. The sequences themselves do not go back.
+    pub fn restore(&self, values: &CurrentValues) {
+        self.seen.lock().current = values.clone();
+    }
+
+    /// Clears the session's sequence state, for DISCARD SEQUENCES.
+    pub fn forget(&self) {
+        *self.seen.lock() = SessionValues::default();
+    }
+}
+
+fn not_yet(message: String) -> SqlError {
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sequence_stays_busy_over_a_short_pause() {
+        let mut rate = ReservationRate::default();
+        assert!(!(0..1000).any(|step| rate.record(step * 100)), "ten values a second leave no gaps");
+        assert_eq!((0..300).filter(|step| !rate.record(100_000 + step)).count(), 127);
+        assert!(rate.record(105_000));
+        assert!(!rate.record(125_000));
+    }
+}

@@ -1,0 +1,18 @@
+//! The units in which the values of settings are written. Pure logic, without I/O.
+
+/// Parses a duration such as `250`, `250ms`, `2s`, `1min`, `1h` or `1d` into milliseconds.
+pub fn duration(value: &str) -> Option<u64> {
+    let value = value.trim();
+    let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
+    let number = digits.trim_end().parse::<f64>().ok().filter(|number| *number >= 0.0)?;
+    let unit = match &value[digits.len()..] {
+        "us" => 0.001,
+        "" | "ms" => 1.0,
+        "s" => 1000.0,
+        "min" => 60_000.0,
+        "h" => 3_600_000.0,
+        "d" => 86_400_000.0,
+        _ => return None,
+    };
+    Some((number * unit).round_ties_even()).filter(|ms| *ms <= f64::from(i32::MAX)).map(|ms| ms as u64)
+}

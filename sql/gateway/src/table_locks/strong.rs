@@ -1,0 +1,450 @@
+//! Acquires and releases strong table locks, that is, all modes stronger than ROW EXCLUSIVE. DDL and LOCK TABLE take
+//! them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    table_locks::{
+        Mode, Modes,
+        record::{self, Holder, SessionId},
+    },
+};
+use futures::{
+    FutureExt,
+    future::{Either, join, join_all, join3, select},
+};
+use kv::{DetachedRows, Instant, RowLockMode, Txn, deadlock::Deadlock};
+use proto::{
+    Timestamp,
+    wire::{CallBackRequest, GatewayResponse, HandBackRequest, TableUse},
+};
+
+use super::{FIRST_LOOK, FIRST_PAUSE, LOOK, MAX_LOCKS, MAX_PAUSE, SchemaFence, TableLockRequest, TableLocks, write};
+
+/// Guard for an acquisition in progress. Dropping it before the lock is granted undoes the acquisition.
+struct AcquireGuard<'a> {
+    locks: &'a Arc<TableLocks>,
+    table: u32,
+    taken: bool,
+}
+
+impl Drop for AcquireGuard<'_> {
+    fn drop(&mut self) {
+        if !self.taken {
+            self.locks.give_back([self.table], None);
+        }
+    }
+}
+
+/// The result of asking all gateways once to acknowledge a table lock.
+struct PollResult {
+    /// Whether every gateway that may be alive has acknowledged.
+    done: bool,
+    /// The start timestamps of the transactions that still hold conflicting locks on the table.
+    in_the_way: Vec<Timestamp>,
+}
+
+/// How an attempt to take a lock has ended.
+enum Attempt {
+    Granted,
+    /// The lock cannot be granted without waiting, and the request is NOWAIT.
+    Unavailable,
+    Deadlock(Box<Deadlock>),
+}
+
+/// How many times a lock request moves to the end of the queue to break a deadlock with one transaction, before it
+/// fails with 40P01. The older of the two transactions gets one more try, so that the younger one fails first.
+const MAX_YIELDS: usize = 2;
+/// How long a lock request waits before queueing again, after it has left the queue to break a deadlock.
+const YIELD_PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
+
+impl TableLocks {
+    /// Takes a strong (DDL) table lock for the transaction `txn`. Returns `false` if a NOWAIT request would have to
+    /// wait. Fails with 40P01 on a deadlock and 55P03 at the lock timeout.
+    ///
+    /// `fence` tracks the tables that the session uses. `entering` is a new transaction for updating the table's stored
+    /// list of lock holders.
+    pub async fn take(
+        self: &Arc<Self>,
+        (txn, mut entering): (&Txn, Txn),
+        fence: &SchemaFence,
+        (table, mode): (u32, Mode),
+        ask: &TableLockRequest,
+    ) -> SqlResult<bool> {
+        self.left().await;
+        {
+            let state = self.state.lock();
+            if state.modes(table).cover(mode) {
+                return Ok(true);
+            }
+            if state.held.len() >= MAX_LOCKS {
+                return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
+                    .with_hint(format!("A transaction has at most {MAX_LOCKS} strong table locks.")));
+            }
+        }
+        let (until, place) = (ask.until(&*self.config.clock), txn.lock_place());
+        let mut yields: BTreeMap<Timestamp, usize> = BTreeMap::new();
+        loop {
+            let deadlock = match self.attempt((txn, entering), fence, (table, mode), (ask, until)).await? {
+                Attempt::Granted => return Ok(true),
+                Attempt::Unavailable => return Ok(false),
+                Attempt::Deadlock(deadlock) => deadlock,
+            };
+            let count = yields.entry(deadlock.victim).or_default();
+            *count += 1;
+            if deadlock.soft_wait().is_none() || *count > MAX_YIELDS + usize::from(txn.start_ts() < deadlock.victim) {
+                return Err(kv::Error::Deadlock(deadlock).into());
+            }
+            self.left().await;
+            txn.restore_locks(place).await;
+            self.config.clock.sleep(YIELD_PAUSE).await;
+            entering = self.config.client.begin().await?;
+        }
+    }
+
+    /// Makes one attempt to take a table lock: waits in the table's queue, adds the session to the stored list of
+    /// holders, and waits until all gateways acknowledge the lock. If the lock is not granted, the last two steps are
+    /// undone.
+    async fn attempt(
+        self: &Arc<Self>,
+        (txn, entering): (&Txn, Txn),
+        fence: &SchemaFence,
+        (table, mode): (u32, Mode),
+        (ask, until): (&TableLockRequest, Option<Instant>),
+    ) -> SqlResult<Attempt> {
+        let lapses = self.catalog.lapses();
+        let row_mode = if mode == Mode::Share { RowLockMode::Share } else { RowLockMode::Update };
+        let mut taking = AcquireGuard { locks: self, table, taken: false };
+        let (queued, early) =
+            join(txn.lock_rows(&[record::queue_key(table)], &ask.row_lock(row_mode)), self.read_in(entering, table))
+                .await;
+        // The list of lock holders was read while queueing. If it was empty, save a second read. That is safe, because
+        // writing the list fails with a conflict if it has changed since.
+        let early = early.ok().filter(|(_, holders)| holders.is_empty());
+        match queued {
+            Ok(_) => {}
+            Err(kv::Error::RowLocked { .. }) if !ask.wait => return Ok(Attempt::Unavailable),
+            Err(error) => return Err(error.into()),
+        }
+        let modes = self.modes(table).with(mode);
+        let me = Holder { session: self.me, turn: self.state.lock().next_turn(), modes };
+        if !self.enter((table, early), me, mode, (ask, until)).await? {
+            return Ok(Attempt::Unavailable);
+        }
+        match self.call_back(txn, (table, me), mode, (ask, until)).await? {
+            Attempt::Granted => {}
+            other => return Ok(other),
+        }
+        fence.hold(table, mode);
+        self.state.lock().held.push((table, mode));
+        taking.taken = true;
+        // The lock is valid only if this gateway's catalog lease has not expired during the attempt. If the lease
+        // expires later, `SchemaFence` aborts the transaction.
+        match self.catalog.lapses() == lapses && self.catalog.holds() {
+            true => Ok(Attempt::Granted),
+            false => Err(SqlError::serialization("The gateway's catalog lease ran out.")),
+        }
+    }
+
+    /// Adds the session to a table's stored list of lock holders once no live holder conflicts with `mode`. `early` is
+    /// an earlier read of that list, for the first attempt.
+    async fn enter(
+        &self,
+        (table, mut early): (u32, Option<(Txn, Vec<Holder>)>),
+        me: Holder,
+        mode: Mode,
+        (ask, until): (&TableLockRequest, Option<Instant>),
+    ) -> SqlResult<bool> {
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let (txn, mut holders) = match early.take() {
+                Some(read) => read,
+                None => self.read(table).await?,
+            };
+            let against = holders.iter().filter(|other| other.session != self.me && other.modes.exclude(mode));
+            let against: Vec<Holder> = against.copied().collect();
+            let dead = self.dead(&against).await?;
+            if dead.len() < against.len() {
+                if !ask.wait {
+                    return Ok(false);
+                }
+                self.pause(&mut pause, until).await?;
+                continue;
+            }
+            holders.retain(|other| other.session != self.me && !dead.contains(other));
+            holders.push(me);
+            if write(txn, table, &holders).await? {
+                self.bury(table, dead).await?;
+                return Ok(true);
+            }
+        }
+    }
+
+    async fn pause(&self, pause: &mut std::time::Duration, until: Option<Instant>) -> SqlResult<()> {
+        if until.is_some_and(|until| self.config.clock.now() >= until) {
+            return Err(kv::Error::LockTimeout.into());
+        }
+        self.config.clock.sleep(*pause).await;
+        *pause = (*pause * 2).min(MAX_PAUSE);
+        Ok(())
+    }
+
+    /// Returns the lock holders whose sessions have ended, and so can no longer commit.
+    pub(super) async fn dead(&self, holders: &[Holder]) -> SqlResult<Vec<Holder>> {
+        let mut dead = Vec::new();
+        if holders.is_empty() {
+            return Ok(dead);
+        }
+        let gateways = self.config.client.gateways().await?;
+        let mut alive: Option<Vec<u64>> = None;
+        for holder in holders {
+            let SessionId { gateway, pid } = holder.session;
+            let lives = match gateways.iter().find(|(_, known)| known.gateway_id == gateway) {
+                Some((_, known)) => known.sessions.iter().any(|session| session.pid == pid),
+                None => {
+                    if alive.is_none() {
+                        alive = Some(self.config.pd.live_gateways().await?);
+                    }
+                    alive.iter().flatten().any(|live| *live == gateway || *live == 0)
+                }
+            };
+            if !lives {
+                dead.push(*holder);
+            }
+        }
+        Ok(dead)
+    }
+
+    /// Cleans up after lock holders whose sessions died. Publishes any schema change that they committed, and then
+    /// tells all gateways that their locks are released.
+    async fn bury(&self, table: u32, dead: Vec<Holder>) -> SqlResult<()> {
+        if dead.is_empty() {
+            return Ok(());
+        }
+        self.read(table).await?;
+        for holder in dead {
+            self.spread(table, Holder { modes: Modes::default(), ..holder });
+        }
+        Ok(())
+    }
+
+    /// Announces the table lock to all gateways, repeatedly, until every live one has acknowledged it.
+    async fn call_back(
+        &self,
+        txn: &Txn,
+        (table, me): (u32, Holder),
+        mode: Mode,
+        (ask, until): (&TableLockRequest, Option<Instant>),
+    ) -> SqlResult<Attempt> {
+        let clock = &self.config.clock;
+        let mut acknowledged = BTreeSet::new();
+        let (mut look, mut in_the_way) = (FIRST_LOOK, Vec::new());
+        loop {
+            let began = clock.now();
+            let asked = self.ask_gateways((table, me, mode), look, &mut acknowledged);
+            let round = match self.unless_ended(asked, (txn, table, &in_the_way), (ask, until)).await {
+                Ok(round) => round?,
+                Err(kv::Error::Deadlock(deadlock)) => return Ok(Attempt::Deadlock(deadlock)),
+                Err(error) => return Err(error.into()),
+            };
+            if round.done || !ask.wait {
+                return Ok(if round.done { Attempt::Granted } else { Attempt::Unavailable });
+            }
+            if round.in_the_way.is_empty() && clock.now().since(began) < MAX_PAUSE {
+                // Some gateway has not answered, so pause and ask again. It cannot be ignored until its lease expires.
+                clock.sleep(MAX_PAUSE).await;
+            }
+            (look, in_the_way) = (LOOK, round.in_the_way);
+        }
+    }
+
+    /// Waits for `round`, one round of asking all nodes to acknowledge the table lock. Fails early at the lock timeout,
+    /// or if `txn` deadlocks with `in_the_way`, the transactions that hold conflicting locks.
+    async fn unless_ended(
+        &self,
+        round: impl Future<Output = SqlResult<PollResult>>,
+        (txn, table, in_the_way): (&Txn, u32, &[Timestamp]),
+        (ask, until): (&TableLockRequest, Option<Instant>),
+    ) -> Result<SqlResult<PollResult>, kv::Error> {
+        let (clock, key) = (&self.config.clock, record::queue_key(table));
+        let behind = async {
+            match in_the_way.is_empty() {
+                true => std::future::pending().await,
+                false => txn.wait_behind(&key, in_the_way, &ask.label).await,
+            }
+        };
+        let late = async {
+            match until {
+                Some(until) => clock.sleep(until.since(clock.now())).await,
+                None => std::future::pending().await,
+            }
+        };
+        let (behind, late) = (pin!(behind), pin!(late));
+        match select(pin!(round), select(behind, late)).await {
+            Either::Left((round, _)) => Ok(round),
+            Either::Right((Either::Left((error, _)), _)) => Err(error),
+            Either::Right((Either::Right(_), _)) => Err(kv::Error::LockTimeout),
+        }
+    }
+
+    async fn ask_gateways(
+        &self,
+        (table, me, mode): (u32, Holder, Mode),
+        look: std::time::Duration,
+        acknowledged: &mut BTreeSet<u64>,
+    ) -> SqlResult<PollResult> {
+        let request = CallBackRequest {
+            table,
+            gateway_id: self.me.gateway,
+            pid: self.me.pid,
+            modes: me.modes.bits().into(),
+            turn: me.turn,
+            wait_ms: look.as_millis() as u64,
+        };
+        let own = async {
+            let uses = self.catalog.called_back(table, me, look).await;
+            GatewayResponse { gateway_id: self.me.gateway, uses, ..GatewayResponse::default() }
+        };
+        let live = self.config.pd.live_gateways();
+        let (answers, live, own) = join3(self.config.client.call_back(request), live, own).await;
+        let mut in_the_way = Vec::new();
+        for answer in answers?.into_iter().filter(|answer| answer.gateway_id != self.me.gateway).chain([own]) {
+            let stands = |used: &&TableUse| Modes::from_bits(used.modes as u8).exclude(mode);
+            let against: Vec<&TableUse> = answer.uses.iter().filter(stands).collect();
+            if against.is_empty() {
+                acknowledged.insert(answer.gateway_id);
+            }
+            in_the_way
+                .extend(against.iter().filter(|used| used.transaction != 0).map(|used| Timestamp(used.transaction)));
+        }
+        Ok(PollResult { done: live?.iter().all(|gateway| acknowledged.contains(gateway)), in_the_way })
+    }
+
+    /// Detaches from `txn` the row locks that serve as its table locks' wait queues. They then outlast the commit, and
+    /// keep waiters blocked until [`TableLocks::end`]. Returns `None` if there are no table locks.
+    pub fn detach(&self, txn: &Txn) -> Option<DetachedRows> {
+        let held = &self.state.lock().held;
+        let queues: Vec<Bytes> = held.iter().map(|(table, _)| record::queue_key(*table)).collect();
+        (!queues.is_empty()).then(|| txn.detach_rows(&queues))
+    }
+
+    /// Releases all table locks of an ended transaction in the background. Then releases `queues`, the row locks on
+    /// which other sessions wait for those tables.
+    pub fn end(self: &Arc<Self>, queues: Option<DetachedRows>) {
+        self.give_back(self.held_since(0), queues);
+    }
+
+    /// Releases the table locks after a schema change was committed and published. The commit has already removed the
+    /// stored lock records, so this only notifies the nodes and wakes the waiting sessions.
+    pub fn end_published(&self, queues: Option<DetachedRows>) {
+        for table in self.held_since(0) {
+            let turn = self.state.lock().next_turn();
+            self.lower(table, Holder { session: self.me, turn, modes: Modes::default() });
+        }
+        drop(queues);
+    }
+
+    /// Releases the table locks taken since a savepoint, in the background. `place` is the number of locks to keep.
+    pub fn end_since(self: &Arc<Self>, place: usize) {
+        self.give_back(self.held_since(place), None);
+    }
+
+    /// Truncates the session's list of table locks to its first `place` entries. Returns the tables of the removed
+    /// ones.
+    fn held_since(&self, place: usize) -> BTreeSet<u32> {
+        let mut state = self.state.lock();
+        let place = place.min(state.held.len());
+        state.held.split_off(place).into_iter().map(|(table, _)| table).collect()
+    }
+
+    /// Waits until the background task that releases this session's table locks has finished.
+    pub async fn left(&self) {
+        let leaving = self.state.lock().leaving.clone();
+        if let Some(leaving) = leaving {
+            leaving.await;
+        }
+    }
+
+    /// Releases or downgrades the locks on `tables` in the background, so that the stored lists of holders show only
+    /// the modes that the session still holds.
+    fn give_back(self: &Arc<Self>, tables: impl IntoIterator<Item = u32>, queues: Option<DetachedRows>) {
+        let tables: Vec<u32> = tables.into_iter().collect();
+        if tables.is_empty() {
+            return;
+        }
+        let mut state = self.state.lock();
+        let (before, this) = (state.leaving.take(), Arc::clone(self));
+        let left: Vec<(u32, Holder)> = tables
+            .into_iter()
+            .map(|table| {
+                let turn = state.next_turn();
+                (table, Holder { session: self.me, turn, modes: state.modes(table) })
+            })
+            .collect();
+        let leaving = async move {
+            if let Some(before) = before {
+                before.await;
+            }
+            join_all(left.into_iter().map(|(table, holder)| this.leave(table, holder))).await;
+            drop(queues);
+        };
+        let leaving = leaving.boxed().shared();
+        state.leaving = Some(leaving.clone());
+        self.config.spawn.spawn(leaving.boxed());
+    }
+
+    /// Releases or downgrades the session's lock on a table to the modes in `holder`. Updates the stored list of lock
+    /// holders, retrying until that succeeds, and then notifies all nodes.
+    async fn leave(self: &Arc<Self>, table: u32, holder: Holder) {
+        let mut pause = FIRST_PAUSE;
+        loop {
+            match self.try_leave(table, holder).await {
+                Ok(true) => break,
+                Ok(false) => {}
+                Err(error) => tracing::debug!(table, %error, "a table lock is not given back yet"),
+            }
+            self.config.clock.sleep(pause).await;
+            pause = (pause * 2).min(MAX_PAUSE);
+        }
+        self.lower(table, holder);
+    }
+
+    fn lower(&self, table: u32, holder: Holder) {
+        self.catalog.barriers().set(table, holder);
+        self.spread(table, holder);
+    }
+
+    async fn try_leave(&self, table: u32, holder: Holder) -> SqlResult<bool> {
+        let (txn, mut holders) = self.read(table).await?;
+        let before = holders.len();
+        holders.retain(|known| known.session != self.me);
+        if holders.len() == before {
+            return Ok(true);
+        }
+        if !holder.modes.is_empty() {
+            holders.push(holder);
+        }
+        write(txn, table, &holders).await
+    }
+
+    /// Sends a holder's new lock modes to the other gateways, in the background. A gateway that misses this finds out
+    /// by polling the stored holder list.
+    fn spread(&self, table: u32, holder: Holder) {
+        let client = self.config.client.clone();
+        let SessionId { gateway, pid } = holder.session;
+        let modes = holder.modes.bits().into();
+        let spread = async move {
+            let message = HandBackRequest { table, gateway_id: gateway, pid, modes, turn: holder.turn };
+            if let Err(error) = client.hand_back(message).await {
+                tracing::debug!(table, %error, "gateways were not told of a table lock's end");
+            }
+        };
+        self.config.spawn.spawn(spread.boxed());
+    }
+}

@@ -1,0 +1,237 @@
+//! Gives a session a dedicated thread on demand, so that the synchronous executor can block on asynchronous `kv` calls.
+//!
+//! ```text
+//!   async task   polls the connection's future ─ enter() ─┐                    ┌─► polls it again
+//!   thread                                                └─► polls, may block ┘ once the thread is no longer needed
+//! ```
+//!
+//! The whole future moves to the thread, so consecutive statements need no thread switch. Each thread serves one
+//! session; there is no pool that waiting sessions could exhaust. Without a tokio runtime, as in the simulator, the
+//! task and the thread run in lockstep: only one of them runs at a time.
+
+mod admission;
+mod run_queue;
+mod waiter;
+mod worker;
+
+use std::{
+    cell::Cell,
+    future::poll_fn,
+    panic::{AssertUnwindSafe, resume_unwind},
+    task::Poll,
+};
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use futures::{FutureExt, channel::oneshot};
+
+use self::{run_queue::Priority, worker::Worker};
+
+pub use self::admission::{Admission, ThreadControl, end_slice};
+pub(crate) use self::admission::{is_slice_over, next_slice};
+pub use self::waiter::is_dedicated;
+pub use self::waiter::{block_on, is_abandoned, note_ready_for_query};
+
+/// The state of the handshake by which a session's future asks to be moved from its async task to a dedicated thread.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ThreadHandoff {
+    /// No [`SessionThread`] is polling the future, so no dedicated thread is available.
+    Absent,
+    Open,
+    Accepted,
+    /// The system has refused a new thread.
+    Failed,
+}
+
+thread_local! {
+    static OFFER: Cell<ThreadHandoff> = const { Cell::new(ThreadHandoff::Absent) };
+}
+
+/// Polls the futures of one session, and starts a thread for them when they need one.
+#[derive(Default)]
+pub struct SessionThread {
+    is_lockstep: bool,
+    admission: Option<&'static Admission>,
+    worker: Option<Worker>,
+}
+
+impl SessionThread {
+    /// Creates a `SessionThread` whose threads run under `admission` control.
+    pub fn new(admission: &'static Admission) -> Self {
+        SessionThread { admission: Some(admission), ..SessionThread::default() }
+    }
+
+    /// Creates a `SessionThread` for deterministic tests. The dedicated thread runs only while the async task is being
+    /// polled, so the two never run at the same time.
+    pub fn in_lockstep() -> Self {
+        SessionThread { is_lockstep: true, ..SessionThread::default() }
+    }
+
+    /// Takes the session's existing thread, or starts a new one. Returns `None` if the OS cannot start a thread.
+    async fn take_worker(&mut self, predecessors: u32) -> Option<Worker> {
+        let slot = match (&self.worker, self.admission) {
+            (Some(_), _) => return self.worker.take(),
+            // Wait for a CPU slot first, so that a burst of new threads cannot starve the runtime's other tasks.
+            (None, Some(admission)) => Some(admission.acquire(Priority::Start).await),
+            (None, None) => None,
+        };
+        Worker::start(slot, self.is_lockstep, predecessors)
+    }
+
+    /// Waits for a CPU slot and starts a thread, as a new session's first statement would. Fails with 53000 if no
+    /// thread can be started.
+    pub async fn probe(mut self) -> SqlResult<()> {
+        self.run(enter()).await
+    }
+
+    /// Runs a future that uses a [`session::Session`], and moves it to a dedicated thread when it asks for one.
+    ///
+    /// If the returned future is dropped, a blocking wait on that thread fails, so that `future` can be dropped too.
+    pub fn run<T: Send + 'static>(
+        &mut self,
+        future: impl Future<Output = T> + Send + 'static,
+    ) -> impl Future<Output = T> {
+        let (sender, output) = oneshot::channel();
+        let mut job = AssertUnwindSafe(future).catch_unwind().map(|result| drop(sender.send(result))).boxed();
+        async move {
+            let (mut offer, mut ended_threads) = (ThreadHandoff::Open, 0_u32);
+            loop {
+                let needs_thread = poll_fn(|context| {
+                    let outer = OFFER.replace(std::mem::replace(&mut offer, ThreadHandoff::Open));
+                    match (job.poll_unpin(context), OFFER.replace(outer)) {
+                        (Poll::Pending, ThreadHandoff::Accepted) => Poll::Ready(true),
+                        (polled, _) => polled.map(|()| false),
+                    }
+                });
+                if !needs_thread.await {
+                    break;
+                }
+                let Some(worker) = self.take_worker(ended_threads).await else {
+                    offer = ThreadHandoff::Failed;
+                    continue;
+                };
+                let Some(returned) = worker.run(job).await else {
+                    self.worker = Some(worker);
+                    break;
+                };
+                (job, ended_threads) = (returned, ended_threads.saturating_add(1));
+            }
+            output.await.expect("a finished job has sent its output").unwrap_or_else(|panic| resume_unwind(panic))
+        }
+    }
+}
+
+/// Runs a future that uses an internal, short-lived session, on a `SessionThread` of its own.
+pub async fn drive<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> T {
+    SessionThread::default().run(future).await
+}
+
+/// Moves the calling future to the session's dedicated thread. It stays there at least until the next ReadyForQuery.
+/// Fails with 53000 if no thread can be started.
+pub async fn enter() -> SqlResult<()> {
+    move_to_thread().await?;
+    if admission::needs_first_slot() {
+        next_slice().await;
+    }
+    Ok(())
+}
+
+/// Moves the calling future from the session's dedicated thread back to its async task, if it is not there already.
+pub async fn leave() {
+    waiter::release_thread();
+    yield_now().await;
+}
+
+fn move_to_thread() -> impl Future<Output = SqlResult<()>> {
+    poll_fn(|context| match OFFER.get() {
+        _ if waiter::retain_thread() => Poll::Ready(Ok(())),
+        ThreadHandoff::Absent => Poll::Ready(Err(SqlError::internal("a session runs outside of a SessionThread"))),
+        ThreadHandoff::Failed => {
+            Poll::Ready(Err(SqlError::new(SqlState("53000"), "could not start a thread for the session")))
+        }
+        ThreadHandoff::Open | ThreadHandoff::Accepted => {
+            OFFER.set(ThreadHandoff::Accepted);
+            // Wake this future, because some combinators poll only the futures that were woken.
+            context.waker().wake_by_ref();
+            Poll::Pending
+        }
+    })
+}
+
+/// Completes when the other tasks that are ready have been polled.
+pub async fn yield_now() {
+    let mut polled = false;
+    poll_fn(|context| match std::mem::replace(&mut polled, true) {
+        true => Poll::Ready(()),
+        false => {
+            context.waker().wake_by_ref();
+            Poll::Pending
+        }
+    })
+    .await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread::current;
+
+    use super::*;
+
+    /// Tests that a wake-up of the outer future is not lost while the thread is blocked in an inner `block_on`.
+    async fn nested_waits() {
+        let (sender, receiver) = oneshot::channel();
+        enter().await.unwrap();
+        let inner = async {
+            sender.send(()).unwrap();
+            block_on(async { block_on(yield_now()) }).unwrap().unwrap();
+        };
+        futures::future::join(receiver, inner).await.0.unwrap();
+    }
+
+    #[test]
+    fn waits_nest_in_lockstep() {
+        futures::executor::block_on(drive(nested_waits()));
+    }
+
+    #[tokio::test]
+    async fn waits_nest_on_a_runtime() {
+        drive(nested_waits()).await;
+    }
+
+    #[tokio::test]
+    async fn a_session_that_no_longer_needs_its_thread_returns_to_its_task() {
+        let task = current().id();
+        drive(async move {
+            assert_eq!(current().id(), task);
+            enter().await.unwrap();
+            while is_dedicated() {
+                assert_ne!(current().id(), task);
+                note_ready_for_query();
+                yield_now().await;
+            }
+            assert_eq!(current().id(), task);
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_session_can_leave_its_thread_at_once() {
+        let task = current().id();
+        drive(async move {
+            enter().await.unwrap();
+            leave().await;
+            assert_eq!(current().id(), task);
+        })
+        .await;
+    }
+
+    #[test]
+    fn a_dropped_call_ends_its_thread_before_the_drop_returns() {
+        let (sender, mut receiver) = oneshot::channel();
+        let call = drive(async move {
+            enter().await.unwrap();
+            sender.send(block_on(std::future::pending::<()>()).is_err()).unwrap();
+        });
+        assert!(call.now_or_never().is_none());
+        assert_eq!(receiver.try_recv(), Ok(Some(true)));
+    }
+}

@@ -1,0 +1,225 @@
+//! The main loop of a session's dedicated thread, and the blocking waits with which it awaits futures.
+
+use std::{
+    cell::{Cell, OnceCell},
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+    },
+    task::{Context, Poll, Wake, Waker},
+    time::Duration,
+};
+
+use catalog::error::{SqlError, SqlResult};
+use futures::{future::BoxFuture, task::AtomicWaker};
+use parking_lot::{Condvar, Mutex};
+use table::memory::thread_bytes;
+
+use super::admission::{end_slice, reset_usage};
+
+/// A session's dedicated thread ends after this many ReadyForQuery messages in a row without being needed. By then, the
+/// savings of running on the async task outweigh the cost of starting a thread again.
+const MAX_UNUSED_ROUNDS: u32 = 16;
+/// Replaces `MAX_UNUSED_ROUNDS` for a thread that has cached compiled user functions. Such a thread is kept longer,
+/// because a new one would have to compile them again.
+const MAX_UNUSED_ROUNDS_WITH_FUNCTIONS: u32 = 1000;
+/// The initial idle timeout of a session's dedicated thread. Ending an idle thread frees its stack and allocator
+/// caches, about 100 KiB.
+const FIRST_IDLE_TIMEOUT: Duration = Duration::from_millis(20);
+/// Each time a session needs a new thread, its idle timeout doubles, at most this many times.
+const MAX_DOUBLINGS: u32 = 6;
+/// The idle time after which a session's thread ends if it has cached compiled user functions.
+const IDLE_TIMEOUT_WITH_FUNCTIONS: Duration = Duration::from_secs(60);
+
+/// If a session's thread has grown by this many bytes, its cache of compiled user functions is cleared. That cache has
+/// no size limit in bytes, and one entry may take megabytes.
+const MAX_GROWTH_BYTES: i64 = 32 << 20;
+
+/// A future for the session's thread. It sends its output through a channel.
+pub(super) type Job = BoxFuture<'static, ()>;
+
+thread_local! {
+    /// The thread's `Waiter` and waker. Set only on a session's thread.
+    static CURRENT: OnceCell<(Arc<Waiter>, Waker)> = const { OnceCell::new() };
+    /// The number of ReadyForQuery messages since a statement last asked for this thread, for example for the executor.
+    static UNUSED_ROUNDS: Cell<u32> = const { Cell::new(0) };
+    /// The baseline for measuring the thread's memory growth, in bytes: its lowest memory use between statements since
+    /// its cache of compiled functions was last cleared.
+    static LEAST_BYTES: Cell<i64> = const { Cell::new(0) };
+}
+
+/// The state of a future that a session's async task has handed to its thread.
+#[derive(Default)]
+pub(super) enum Stage {
+    #[default]
+    Idle,
+    Submitted(Job),
+    Running,
+    /// The thread is paused until the async task is polled again. Only in the deterministic (lockstep) mode.
+    Suspended,
+    /// The thread has stopped polling the future. Holds the future if it is unfinished, for the async task to continue.
+    Ended(Option<Job>),
+}
+
+/// The state shared by a session's async task and its dedicated thread. It is also the waker of the futures that the
+/// thread polls.
+#[derive(Default)]
+pub(super) struct Waiter {
+    /// Whether the session's async task blocks while its thread runs. This makes simulator runs deterministic.
+    pub is_lockstep: bool,
+    /// How many threads the session has had before this one.
+    pub predecessors: u32,
+    pub stage: Mutex<Stage>,
+    pub changed: Condvar,
+    pub task: AtomicWaker,
+    /// Whether the session's async task has been dropped, so that the thread must stop.
+    pub is_abandoned: AtomicBool,
+    /// The number of wake-ups so far. With a plain flag, a nested `block_on` could consume a wake-up meant for its
+    /// caller.
+    pub wakeups: AtomicU64,
+}
+
+impl Wake for Waiter {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.wakeups.fetch_add(1, SeqCst);
+        if self.is_lockstep { self.task.wake() } else { self.notify() }
+    }
+}
+
+impl Waiter {
+    /// Wakes the session's thread, so that it rechecks `is_abandoned` and `wakeups`.
+    pub fn notify(&self) {
+        // Prevent a lost wake-up: the session's thread holds this mutex from checking its condition until it waits.
+        drop(self.stage.lock());
+        self.changed.notify_all();
+    }
+
+    /// The main loop of a session's thread: polls the futures handed to it, until the session's async task is dropped.
+    pub fn serve(self: &Arc<Self>) {
+        CURRENT.with(|current| {
+            let (_, waker) = current.get_or_init(|| (Arc::clone(self), Waker::from(Arc::clone(self))));
+            while let Some(job) = self.next_job() {
+                let unfinished = self.run_job(job, waker).filter(|_| !self.is_abandoned.load(SeqCst));
+                end_slice();
+                *self.stage.lock() = Stage::Ended(unfinished);
+                if self.is_lockstep { self.notify() } else { self.task.wake() }
+            }
+        });
+    }
+
+    fn next_job(&self) -> Option<Job> {
+        let mut stage = self.stage.lock();
+        self.changed
+            .wait_while(&mut stage, |stage| !matches!(stage, Stage::Submitted(_)) && !self.is_abandoned.load(SeqCst));
+        if let Stage::Submitted(job) = std::mem::replace(&mut *stage, Stage::Running) { Some(job) } else { None }
+    }
+
+    /// Polls a session's future on this thread, and returns `None` once it completes. Returns the unfinished future if
+    /// the thread has been idle or unneeded for too long, so that the async task can continue it.
+    fn run_job(&self, mut job: Job, waker: &Waker) -> Option<Job> {
+        while !self.is_abandoned.load(SeqCst) {
+            let wakeups = self.wakeups.load(SeqCst);
+            if job.as_mut().poll(&mut Context::from_waker(waker)).is_ready() {
+                return None;
+            }
+            let unused = UNUSED_ROUNDS.get();
+            if !is_needed() || !self.park(wakeups, (unused > 0).then(|| self.idle_timeout())) {
+                break;
+            }
+        }
+        Some(job)
+    }
+
+    fn idle_timeout(&self) -> Duration {
+        match pg::user_function_calls() {
+            0 => FIRST_IDLE_TIMEOUT * (1 << self.predecessors.min(MAX_DOUBLINGS)),
+            _ => IDLE_TIMEOUT_WITH_FUNCTIONS,
+        }
+    }
+
+    /// Blocks until the wake-up count differs from `wakeups`. Returns `false` on a timeout.
+    fn park(&self, wakeups: u64, timeout: Option<Duration>) -> bool {
+        end_slice();
+        let is_woken = || self.wakeups.load(SeqCst) != wakeups;
+        if self.is_lockstep && is_woken() {
+            self.task.wake();
+        }
+        let mut stage = self.stage.lock();
+        if self.is_lockstep {
+            *stage = Stage::Suspended;
+            self.changed.notify_all();
+        }
+        let waits = |stage: &mut Stage| {
+            !self.is_abandoned.load(SeqCst)
+                && if self.is_lockstep { matches!(stage, Stage::Suspended) } else { !is_woken() }
+        };
+        if let Some(timeout) = timeout.filter(|_| !self.is_lockstep) {
+            return !self.changed.wait_while_for(&mut stage, waits, timeout).timed_out();
+        }
+        self.changed.wait_while(&mut stage, waits);
+        true
+    }
+}
+
+/// Polls a future to its end, and parks the session's thread while it is pending. Fails with 57P01 once the session's
+/// task is gone.
+pub fn block_on<T>(future: impl Future<Output = T>) -> SqlResult<T> {
+    let mut future = pin!(future);
+    CURRENT.with(|current| {
+        let (waiter, waker) =
+            current.get().ok_or_else(|| SqlError::internal("a wait outside of the session's thread"))?;
+        while !waiter.is_abandoned.load(SeqCst) {
+            let wakeups = waiter.wakeups.load(SeqCst);
+            if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(waker)) {
+                return Ok(output);
+            }
+            waiter.park(wakeups, None);
+        }
+        Err(SqlError::terminated())
+    })
+}
+
+/// Returns whether the caller runs on a session's dedicated thread whose async task has been dropped.
+pub fn is_abandoned() -> bool {
+    CURRENT.with(|current| current.get().is_some_and(|(waiter, _)| waiter.is_abandoned.load(SeqCst)))
+}
+
+/// Returns whether the caller may block, because it runs on its session's dedicated thread. Returns `false` on a thread
+/// that is about to end because no recent statement has needed it.
+pub fn is_dedicated() -> bool {
+    CURRENT.with(|current| current.get().is_some()) && is_needed()
+}
+
+fn is_needed() -> bool {
+    let unused = UNUSED_ROUNDS.get();
+    unused < MAX_UNUSED_ROUNDS || (unused < MAX_UNUSED_ROUNDS_WITH_FUNCTIONS && pg::user_function_calls() > 0)
+}
+
+/// Keeps the session on its thread until the next ReadyForQuery. Returns `false` if the caller is not on that thread.
+pub(super) fn retain_thread() -> bool {
+    UNUSED_ROUNDS.set(0);
+    is_dedicated()
+}
+
+/// Lets the session return to its async task when it next waits.
+pub(super) fn release_thread() {
+    UNUSED_ROUNDS.set(MAX_UNUSED_ROUNDS_WITH_FUNCTIONS);
+}
+
+/// Records a ReadyForQuery: no statement runs, so the session may leave its thread.
+pub fn note_ready_for_query() {
+    reset_usage();
+    if is_dedicated() {
+        let is_bloated = thread_bytes() - LEAST_BYTES.get() > MAX_GROWTH_BYTES;
+        if is_bloated {
+            pg::clear_function_cache();
+        }
+        LEAST_BYTES.set(if is_bloated { thread_bytes() } else { thread_bytes().min(LEAST_BYTES.get()) });
+    }
+    UNUSED_ROUNDS.set(UNUSED_ROUNDS.get().saturating_add(1));
+}

@@ -1,0 +1,72 @@
+//! The handle by which a session's task controls its thread.
+
+use std::{
+    future::poll_fn,
+    sync::{Arc, atomic::Ordering::SeqCst},
+    task::Poll,
+    thread::{Builder, JoinHandle},
+};
+
+use syntax::parse::FUNCTION_THREAD_STACK_BYTES;
+use tokio::runtime::Handle;
+
+use super::{
+    admission::{self, Slot},
+    waiter::{Job, Stage, Waiter},
+};
+
+/// The handle of a session's dedicated thread. Dropping it ends the thread.
+pub(super) struct Worker {
+    waiter: Arc<Waiter>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Worker {
+    /// Starts a dedicated thread for a session. Returns `None` if the OS cannot start a thread.
+    pub fn start(slot: Option<Slot>, is_lockstep: bool, predecessors: u32) -> Option<Self> {
+        let runtime = Handle::try_current().ok();
+        let is_lockstep = is_lockstep || runtime.is_none();
+        let waiter = Arc::new(Waiter { is_lockstep, predecessors, ..Waiter::default() });
+        let (shared, subscriber) = (Arc::clone(&waiter), tracing::dispatcher::get_default(Clone::clone));
+        let thread =
+            Builder::new().name("session".to_owned()).stack_size(FUNCTION_THREAD_STACK_BYTES).spawn(move || {
+                let _runtime = runtime.as_ref().map(Handle::enter);
+                slot.into_iter().for_each(admission::occupy);
+                tracing::dispatcher::with_default(&subscriber, || shared.serve());
+                admission::end_slice();
+            });
+        let thread = thread.inspect_err(|error| tracing::warn!(%error, "a session's thread could not be started"));
+        Some(Worker { waiter, thread: Some(thread.ok()?) })
+    }
+
+    /// Runs the future `job` on the dedicated thread. Returns the unfinished future if it stops needing the thread, and
+    /// `None` once it has completed.
+    pub async fn run(&self, job: Job) -> Option<Job> {
+        let (waiter, mut job) = (&self.waiter, Some(job));
+        poll_fn(|context| {
+            waiter.task.register(context.waker());
+            let mut stage = waiter.stage.lock();
+            let resumed = matches!(*stage, Stage::Suspended).then_some(Stage::Running);
+            if let Some(next) = job.take().map(Stage::Submitted).or(resumed) {
+                *stage = next;
+                waiter.changed.notify_all();
+            }
+            if waiter.is_lockstep {
+                waiter.changed.wait_while(&mut stage, |stage| matches!(stage, Stage::Submitted(_) | Stage::Running));
+            }
+            if let Stage::Ended(job) = &mut *stage { Poll::Ready(job.take()) } else { Poll::Pending }
+        })
+        .await
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.waiter.is_abandoned.store(true, SeqCst);
+        self.waiter.notify();
+        // In deterministic mode, join the thread, so that a crashed node's thread cannot act later in a simulation.
+        if let Some(thread) = self.thread.take().filter(|_| self.waiter.is_lockstep) {
+            drop(thread.join());
+        }
+    }
+}

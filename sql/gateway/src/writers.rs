@@ -1,0 +1,179 @@
+//! Waits for a table's current writers to end without blocking new ones, as PostgreSQL's CREATE INDEX CONCURRENTLY
+//! and its creation of a replication slot do.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+};
+
+use bytes::Bytes;
+use catalog::{
+    error::SqlResult,
+    planted::Planted,
+    table_locks::{Mode, Modes, record},
+};
+use futures::future::{Either, select};
+use kv::Txn;
+use proto::{Timestamp, wire::TableUse};
+
+use crate::{
+    Gateway,
+    table_locks::{FIRST_PAUSE, MAX_PAUSE, TableLockRequest},
+};
+
+/// A dummy table id. Deadlock detection only tracks transactions that hold a row lock. So a waiting transaction without
+/// any lock takes a shared row lock on this id's key, which blocks no one.
+const NO_TABLE: u32 = 0;
+
+/// A session's process id and its transaction's start timestamp, which is 0 if it has none yet.
+type Writer = (u32, u64);
+
+/// The transactions that write a table and that a DDL statement is still waiting for.
+#[derive(Debug, Default)]
+struct Writers {
+    /// The writing transactions that have not ended yet, by gateway id. Gateways that have not answered are absent.
+    there: BTreeMap<u64, BTreeSet<Writer>>,
+}
+
+impl Writers {
+    /// Records the transactions that currently write the table on a gateway. Only those in the gateway's first answer
+    /// are waited for; later ones are ignored.
+    fn answered(&mut self, gateway: u64, now: BTreeSet<Writer>) {
+        let Some(there) = self.there.get_mut(&gateway) else {
+            self.there.insert(gateway, now);
+            return;
+        };
+        // A transaction that was first reported without a start timestamp (0) may have one by now, so match it by its
+        // session's process id.
+        let known = |(pid, _): &Writer| there.contains(&(*pid, 0));
+        let still: BTreeSet<Writer> =
+            now.iter().filter(|writer| there.contains(writer) || known(writer)).copied().collect();
+        *there = still;
+    }
+
+    /// Returns whether the wait is over: every gateway in `live` has answered, and all writers it reported have ended.
+    fn ended(&self, live: &[u64]) -> bool {
+        live.iter().all(|gateway| self.there.get(gateway).is_some_and(BTreeSet::is_empty))
+    }
+
+    /// Returns the start timestamps of the transactions still being waited for, omitting those that have none yet.
+    fn transactions(&self) -> Vec<Timestamp> {
+        let all = self.there.values().flatten();
+        all.filter(|(_, transaction)| *transaction != 0).map(|(_, transaction)| Timestamp(*transaction)).collect()
+    }
+}
+
+fn has_mode(used: &TableUse, mode: Mode) -> bool {
+    Modes::from_bits(used.modes as u8).iter().any(|own| own == mode)
+}
+
+impl Gateway {
+    /// Waits until the transactions that currently write `table`, on any node, have ended. `waiter` is the caller's
+    /// transaction, which has locked the table. Fails with 40P01 on a deadlock, and 55P03 at the lock timeout.
+    pub async fn writers_ended(&self, table: u32, waiter: Option<&Txn>, ask: &TableLockRequest) -> SqlResult<()> {
+        if self.plant().has(Planted::IgnoreWriters) {
+            return Ok(());
+        }
+        let writes = |used: &TableUse| used.table == table && has_mode(used, Mode::RowExclusive);
+        self.holders_ended(writes, (waiter, table), ask).await
+    }
+
+    /// Waits until all nodes know this node's catalog, and the transactions that then write, truncate or
+    /// rewrite a table of the database have ended. `waiter` is the transaction of the caller's session `pid`, if it has
+    /// one. Fails with 40P01 on a deadlock, and 55P03 at the lock timeout.
+    pub async fn writers_of_database_ended(
+        &self,
+        database: u32,
+        (pid, waiter): (u32, Option<&Txn>),
+        ask: &TableLockRequest,
+    ) -> SqlResult<()> {
+        let all = self.known_catalog();
+        self.config().pd.publish_catalog(all.version, Bytes::new()).await?;
+        if let Some(waiter) = waiter {
+            waiter.lock_rows(&[record::queue_key(NO_TABLE)], &ask.row_lock(kv::RowLockMode::KeyShare)).await?;
+        }
+        let own = all.of_database(database);
+        let writes = |used: &TableUse| {
+            let is_writer = has_mode(used, Mode::RowExclusive) || has_mode(used, Mode::AccessExclusive);
+            // An uncommitted table may belong to any database.
+            is_writer && used.pid != pid && (own.has(used.table) || !all.has(used.table))
+        };
+        self.holders_ended(writes, (waiter, NO_TABLE), ask).await?;
+        // A lock that a leader change has lost would fail the commit, and the repeated statement would find its own slot.
+        if let Some(waiter) = waiter {
+            waiter.give_up_rows(&[record::queue_key(NO_TABLE)]).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until the transactions that currently lock `table` in any mode have ended. `waiter` is the caller's
+    /// transaction, which has not locked the table.
+    pub async fn users_ended(&self, table: u32, waiter: &Txn, ask: &TableLockRequest) -> SqlResult<()> {
+        waiter.lock_rows(&[record::queue_key(NO_TABLE)], &ask.row_lock(kv::RowLockMode::KeyShare)).await?;
+        let locks = |used: &TableUse| used.table == table && !Modes::from_bits(used.modes as u8).is_empty();
+        self.holders_ended(locks, (Some(waiter), NO_TABLE), ask).await
+    }
+
+    /// Waits until the transactions that currently hold a table lock that `matters` have ended.
+    ///
+    /// The wait is reported to deadlock detection under the table id `queue`, on whose queue key the caller's
+    /// transaction `waiter` must hold a row lock.
+    async fn holders_ended(
+        &self,
+        matters: impl Fn(&TableUse) -> bool,
+        (waiter, queue): (Option<&Txn>, u32),
+        ask: &TableLockRequest,
+    ) -> SqlResult<()> {
+        let (clock, key) = (&self.config().clock, record::queue_key(queue));
+        let until = ask.until(&**clock);
+        let (mut writers, mut pause) = (Writers::default(), FIRST_PAUSE);
+        loop {
+            // List the live gateways first, then ask them for their table locks. A gateway that starts in between need
+            // not be waited for, because it starts with the newest catalog.
+            let live = self.config().pd.live_gateways().await?;
+            let own = (self.id(), self.uses());
+            let others =
+                self.client().gateways().await?.into_iter().map(|(_, answer)| (answer.gateway_id, answer.uses));
+            for (gateway, uses) in others.filter(|(gateway, _)| *gateway != own.0).chain([own.clone()]) {
+                let holds = |used: &&TableUse| !used.waits && matters(used);
+                writers.answered(gateway, uses.iter().filter(holds).map(|used| (used.pid, used.transaction)).collect());
+            }
+            if writers.ended(&live) {
+                return Ok(());
+            }
+            if until.is_some_and(|until| clock.now() >= until) {
+                return Err(kv::Error::LockTimeout.into());
+            }
+            let in_the_way = writers.transactions();
+            let behind = async {
+                match waiter.filter(|_| !in_the_way.is_empty()) {
+                    Some(txn) => txn.wait_behind(&key, &in_the_way, &ask.label).await,
+                    None => std::future::pending().await,
+                }
+            };
+            if let Either::Left((error, _)) = select(pin!(behind), clock.sleep(pause)).await {
+                return Err(error.into());
+            }
+            pause = (pause * 2).min(MAX_PAUSE);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_those_are_waited_for_who_were_there_first() {
+        let mut writers = Writers::default();
+        writers.answered(1, BTreeSet::from([(7, 100), (8, 0)]));
+        assert!(!writers.ended(&[1, 2]));
+        // Session 8 has got its start timestamp and is still awaited. Session 9 began later and is ignored.
+        writers.answered(1, BTreeSet::from([(7, 100), (8, 200), (9, 300)]));
+        writers.answered(2, BTreeSet::new());
+        assert_eq!(writers.transactions(), [Timestamp(100), Timestamp(200)]);
+        // The awaited transactions of sessions 7 and 8 have ended. The new transaction of session 7 is ignored.
+        writers.answered(1, BTreeSet::from([(7, 400), (9, 300)]));
+        assert!(writers.ended(&[1, 2]) && writers.ended(&[1]) && !writers.ended(&[1, 3]));
+    }
+}

@@ -1,0 +1,105 @@
+//! Keeps the slots' service safe points in step with their records. Every gateway does this, and each step may be
+//! repeated, so no node is in charge.
+
+use std::{sync::Arc, time::Duration};
+
+use catalog::{CatalogSnapshot, LeasedCatalog, error::SqlResult, store};
+use gateway::config::GatewayConfig;
+use kv::Client;
+use proto::{Timestamp, version::Feature};
+
+use super::{
+    hold, limits,
+    presence::{Presence, Sessions},
+    read_all,
+    record::{SERVICE_PREFIX, Slot},
+    remove, update,
+};
+
+/// The pause between two rounds. A service safe point is moved when it is at least this far behind its slot.
+const PAUSE: Duration = Duration::from_secs(5);
+/// How long a service safe point outlasts the invalidation of its slot, so that the slot's reader stops before data is
+/// deleted. A safe point without a slot is kept as long after the start of the slot's creation.
+pub const GRACE: Duration = Duration::from_secs(30);
+
+/// Maintains the slots forever. Without slots, a round is one request to PD.
+pub async fn run(config: GatewayConfig, catalog: Arc<LeasedCatalog>) {
+    loop {
+        config.clock.sleep(PAUSE).await;
+        if config.pd.known_cluster_version().allows(Feature::LogicalReplication)
+            && catalog.holds()
+            && let Err(error) = round(&config.client, &catalog.current()).await
+        {
+            tracing::debug!(%error, "replication slots were not maintained");
+        }
+    }
+}
+
+async fn round(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<()> {
+    let mut points = client.service_safe_points().await?;
+    points.retain(|point| point.service.starts_with(SERVICE_PREFIX));
+    if points.is_empty() {
+        return Ok(());
+    }
+    let (now, slots) = (client.timestamp().await?, purge(client, catalog).await?);
+    let limits = limits(client, catalog.roles()).await?;
+    for slot in &slots {
+        if slot.invalidated_ms != 0 {
+            continue;
+        }
+        let held_ms = points.iter().find(|point| point.service == slot.service()).map(|point| Timestamp(point.ts));
+        let held_ms = held_ms.map_or(0, Timestamp::physical_ms);
+        if slot.is_lost(now, limits) {
+            update(client, &slot.name, move |slot, now| slot.invalidate_if_lost(now, limits)).await?;
+        } else if held_ms + PAUSE.as_millis() as u64 <= slot.start().restart_ts().physical_ms() {
+            advance_safe_point(client, slot).await?;
+        }
+    }
+    for point in &points {
+        let unused_since_ms = match slots.iter().find(|slot| slot.service() == point.service) {
+            Some(slot) if slot.invalidated_ms == 0 => continue,
+            Some(slot) => slot.invalidated_ms,
+            None => Timestamp(point.service[SERVICE_PREFIX.len()..].parse().unwrap_or(0)).physical_ms(),
+        };
+        if Duration::from_millis(now.physical_ms().saturating_sub(unused_since_ms)) > GRACE {
+            client.remove_service_safe_point(&point.service).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Moves a slot's service safe point to its position. Invalidates the slot if the changes from there on are gone.
+async fn advance_safe_point(client: &Client, slot: &Slot) -> SqlResult<()> {
+    match hold(client, slot).await {
+        Err(kv::Error::SnapshotTooOld { .. }) => {
+            let position = (slot.id, slot.start(), 0);
+            let invalidate = move |stored: &mut Slot, now: Timestamp| {
+                if (stored.id, stored.start(), stored.invalidated_ms) == position {
+                    stored.invalidated_ms = now.physical_ms();
+                }
+            };
+            update(client, &slot.name, invalidate).await.map(drop)
+        }
+        result => Ok(result?),
+    }
+}
+
+/// Deletes the slots of dropped databases, and the temporary slots that their sessions have given up. Returns the
+/// others.
+pub async fn purge(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<Vec<Slot>> {
+    let txn = client.begin().await?;
+    let (slots, mut others) = (read_all(&txn).await?, Vec::new());
+    let has_temporary = slots.iter().any(|slot| slot.is_temporary);
+    let sessions = if has_temporary { Sessions::fetch(client).await? } else { Sessions::default() };
+    for slot in slots {
+        let is_abandoned = slot.is_temporary && matches!(sessions.presence(&slot), Presence::Gone);
+        // A database that `catalog` lacks may also be newer than `catalog`.
+        let is_known = catalog.databases().any(|database| database.id == slot.database);
+        let has_database = is_known || txn.get(&store::id_key(store::OBJECTS, slot.database)).await?.is_some();
+        let is_removed = (is_abandoned || !has_database) && remove(client, &slot).await?;
+        if !is_removed {
+            others.push(slot);
+        }
+    }
+    Ok(others)
+}

@@ -1,0 +1,46 @@
+//! The parts of subscriptions that need no session: their stored state, their views, and the publisher's protocol.
+//! `crate::subscription` has the statements and the workers.
+//!
+//! | file | |
+//! | --- | --- |
+//! | `origin` | replication origins: how far a remote server's transactions are applied, and by whom |
+//! | `state` | a subscription's tables, and what its worker has reported |
+//! | `publisher` | the commands that a subscriber sends |
+//! | `stream` | turns the messages of a replication stream into transactions |
+//! | `views` | `pg_subscription_rel`, `flaredb.subscriptions` and the like |
+
+pub mod origin;
+pub mod publisher;
+mod records;
+pub mod state;
+pub mod stream;
+
+use catalog::{
+    CatalogSnapshot, Database, Table, database,
+    error::{SqlError, SqlResult, SqlState},
+};
+
+pub use self::publisher::{Connection, Connector, TextRow};
+
+/// Returns the databases that have a subscription, given the catalog of all databases.
+pub fn databases(all: &CatalogSnapshot) -> Vec<Database> {
+    let has_one =
+        |known: &Database| all.subscriptions().any(|(object, _)| database::own(known.id, &object.schema).is_some());
+    if all.subscriptions().next().is_none() { Vec::new() } else { all.databases().filter(has_one).collect() }
+}
+
+/// Looks up the table that receives a remote one's rows. Fails with 55000 if there is none, and with 42809 for another
+/// kind of relation.
+pub fn local_table<'a>(catalog: &'a CatalogSnapshot, schema: &str, name: &str) -> SqlResult<&'a Table> {
+    match catalog.table(schema, name).filter(|table| table.family.materialized.is_none()) {
+        Some(table) => Ok(table),
+        None if catalog.has_relation(schema, name) => {
+            let message = format!("cannot use relation \"{schema}.{name}\" as logical replication target");
+            Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message))
+        }
+        None => {
+            let message = format!("logical replication target relation \"{schema}.{name}\" does not exist");
+            Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message))
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! Turns the messages of a replication stream into transactions (PostgreSQL manual, 55.4 and 55.9). Pure logic, without
+//! I/O.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use catalog::error::{SqlError, SqlResult, SqlState};
+use pg::Operation;
+use pg_walstream::{ColumnData, ColumnInfo, LogicalReplicationMessage, LogicalReplicationParser, TupleData};
+
+use crate::Lsn;
+
+/// The memory, in bytes, for changes that are received but not applied. It bounds the remote transactions that share a
+/// local one. A larger transaction is applied in parts of this size.
+const MAX_BYTES: usize = 4 << 20;
+/// The memory that a change or a transaction takes besides its message and its values, in bytes.
+const ITEM_BYTES: usize = 96;
+/// The protocol's epoch, 2000-01-01, in microseconds since 1970.
+const EPOCH_US: i64 = 946_684_800_000_000;
+/// The flag of a Truncate message that stands for RESTART IDENTITY.
+const RESTART_IDENTITY: u8 = 2;
+
+/// A published table, as its last Relation message has described it.
+#[derive(Debug, PartialEq, Eq)]
+pub struct RemoteRelation {
+    pub id: u32,
+    pub schema: String,
+    pub name: String,
+    /// True for REPLICA IDENTITY FULL.
+    pub has_full_identity: bool,
+    pub columns: Vec<ColumnInfo>,
+}
+
+/// An inserted, updated or deleted row. Each tuple has one value for each of the relation's columns.
+#[derive(Debug)]
+pub struct RowChange {
+    pub operation: Operation,
+    pub relation: Arc<RemoteRelation>,
+    /// The old row or its key. An update that keeps the key may have none.
+    pub old: Option<Vec<ColumnData>>,
+    pub new: Option<Vec<ColumnData>>,
+}
+
+/// A change in a remote transaction.
+#[derive(Debug)]
+pub enum Change {
+    Row(RowChange),
+    Truncate { relations: Vec<Arc<RemoteRelation>>, restarts_identity: bool },
+}
+
+/// A remote transaction, or a part of a large one.
+#[derive(Debug)]
+pub struct RemoteTransaction {
+    pub xid: u32,
+    pub commit_lsn: Lsn,
+    /// The commit time by the publisher's clock, in microseconds since 1970.
+    pub commit_us: u64,
+    pub changes: Vec<Change>,
+    /// Whether earlier changes have come in parts of their own.
+    pub is_continued: bool,
+    /// Where the stream resumes after the transaction; `None` if more parts follow.
+    pub end_lsn: Option<Lsn>,
+}
+
+/// The receiving end of a replication stream.
+pub struct Stream {
+    parser: LogicalReplicationParser,
+    relations: BTreeMap<u32, Arc<RemoteRelation>>,
+    /// The transactions that have ended, and the memory that they take.
+    complete: (Vec<RemoteTransaction>, usize),
+    /// The transaction whose changes are arriving, and the memory that they take.
+    open: Option<(RemoteTransaction, usize)>,
+    /// All transactions that committed before this LSN have arrived.
+    pub position: Lsn,
+    /// When the publisher sent its last message, in microseconds since 1970.
+    pub sent_us: u64,
+    /// Whether the publisher has asked for a status update.
+    pub wants_reply: bool,
+}
+
+fn violation(what: impl std::fmt::Display) -> SqlError {
+    SqlError::new(SqlState::PROTOCOL_VIOLATION, format!("invalid logical replication message: {what}"))
+}
+
+fn unix_us(time: i64) -> u64 {
+    u64::try_from(time.saturating_add(EPOCH_US)).unwrap_or(0)
+}
+
+/// Returns the message that tells the publisher that all transactions before `position` are applied and durable.
+pub fn status_update(position: Lsn, now_us: u64, wants_reply: bool) -> Bytes {
+    let mut message = BytesMut::new();
+    message.put_u8(b'r');
+    [position; 3].iter().for_each(|lsn| message.put_u64(lsn.0));
+    message.put_i64(now_us.cast_signed() - EPOCH_US);
+    message.put_u8(wants_reply.into());
+    message.freeze()
+}
+
+impl Stream {
+    /// Creates the receiver of a stream in version 1 of `pgoutput` that begins at `start`.
+    pub fn new(start: Lsn) -> Self {
+        Stream {
+            parser: LogicalReplicationParser::with_protocol_version(1),
+            relations: BTreeMap::new(),
+            complete: (Vec::new(), 0),
+            open: None,
+            position: start,
+            sent_us: 0,
+            wants_reply: false,
+        }
+    }
+
+    /// Takes the contents of a CopyData message. Fails with 08P01 if they are malformed or out of order.
+    pub fn push(&mut self, mut data: Bytes) -> SqlResult<()> {
+        match (data.try_get_u8().map_err(violation)?, data.len()) {
+            (b'w', 24..) => {
+                data.advance(16);
+                self.sent_us = unix_us(data.get_i64());
+                let bytes = data.len();
+                let parsed = self.parser.parse_wal_message_bytes(data).map_err(violation)?;
+                self.add(parsed.message, bytes)
+            }
+            (b'k', 17..) => {
+                let position = Lsn(data.get_u64());
+                self.sent_us = unix_us(data.get_i64());
+                self.wants_reply |= data.get_u8() != 0;
+                if self.open.is_none() {
+                    self.position = self.position.max(position);
+                }
+                Ok(())
+            }
+            (tag, bytes) => Err(violation(format!("type {tag} with {bytes} bytes"))),
+        }
+    }
+
+    fn add(&mut self, message: LogicalReplicationMessage, bytes: usize) -> SqlResult<()> {
+        use pg_walstream::LogicalReplicationMessage as Message;
+        let change = match message {
+            Message::Begin { final_lsn, timestamp, xid } if self.open.is_none() => {
+                let (commit_lsn, commit_us, changes) = (Lsn(final_lsn), unix_us(timestamp), Vec::new());
+                let begun =
+                    RemoteTransaction { xid, commit_lsn, commit_us, changes, is_continued: false, end_lsn: None };
+                self.open = Some((begun, ITEM_BYTES));
+                return Ok(());
+            }
+            Message::Commit { commit_lsn, end_lsn, .. } => {
+                let open = self.open.take().filter(|(open, _)| open.commit_lsn.0 == commit_lsn);
+                let (open, bytes) = open.ok_or_else(|| violation("a Commit without its Begin"))?;
+                self.complete.0.push(RemoteTransaction { end_lsn: Some(Lsn(end_lsn)), ..open });
+                self.complete.1 += bytes;
+                self.position = self.position.max(Lsn(end_lsn));
+                return Ok(());
+            }
+            Message::Relation { relation_id: id, namespace, relation_name, replica_identity, columns } => {
+                let (schema, name) = (namespace.to_string(), relation_name.to_string());
+                let new = RemoteRelation { id, schema, name, has_full_identity: replica_identity == b'f', columns };
+                if self.relations.get(&id).is_none_or(|known| **known != new) {
+                    self.relations.insert(id, Arc::new(new));
+                }
+                return Ok(());
+            }
+            Message::Type { .. } | Message::Origin { .. } | Message::Message { .. } => return Ok(()),
+            Message::Insert { relation_id, tuple } => self.row(Operation::Insert, relation_id, None, Some(tuple))?,
+            Message::Update { relation_id, old_tuple, new_tuple, .. } => {
+                self.row(Operation::Update, relation_id, old_tuple, Some(new_tuple))?
+            }
+            Message::Delete { relation_id, old_tuple, .. } => {
+                self.row(Operation::Delete, relation_id, Some(old_tuple), None)?
+            }
+            Message::Truncate { relation_ids, flags } => Change::Truncate {
+                relations: relation_ids.iter().map(|id| self.relation(*id)).collect::<SqlResult<_>>()?,
+                restarts_identity: flags & RESTART_IDENTITY != 0,
+            },
+            _ => return Err(violation("a message that is not expected here")),
+        };
+        let (open, open_bytes) = self.open.as_mut().ok_or_else(|| violation("a change outside of a transaction"))?;
+        let values: usize =
+            if let Change::Row(row) = &change { row.old.iter().chain(&row.new).map(Vec::len).sum() } else { 0 };
+        *open_bytes += bytes + ITEM_BYTES + values * size_of::<ColumnData>();
+        open.changes.push(change);
+        Ok(())
+    }
+
+    fn relation(&self, id: u32) -> SqlResult<Arc<RemoteRelation>> {
+        self.relations.get(&id).cloned().ok_or_else(|| violation(format!("relation {id} was not described")))
+    }
+
+    fn row(&self, operation: Operation, id: u32, old: Option<TupleData>, new: Option<TupleData>) -> SqlResult<Change> {
+        let relation = self.relation(id)?;
+        let [old, new] = [old, new].map(|tuple| tuple.map(|tuple| tuple.columns.into_vec()));
+        if old.iter().chain(&new).any(|values| values.len() != relation.columns.len()) {
+            return Err(violation(format!("a row does not have the columns of relation {id}")));
+        }
+        Ok(Change::Row(RowChange { operation, relation, old, new }))
+    }
+
+    /// Returns whether changes must be taken before more messages are pushed.
+    pub fn is_full(&self) -> bool {
+        self.complete.1 + self.open.as_ref().map_or(0, |(_, bytes)| *bytes) >= MAX_BYTES
+    }
+
+    /// Returns whether a transaction has begun and has not ended.
+    pub fn is_in_transaction(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// Takes the transactions that have ended. If the open one fills the memory alone, its changes so far follow them.
+    pub fn take(&mut self) -> Vec<RemoteTransaction> {
+        let (mut taken, _) = std::mem::take(&mut self.complete);
+        if let Some((open, bytes)) = self.open.as_mut().filter(|(_, bytes)| *bytes >= MAX_BYTES) {
+            let changes = std::mem::take(&mut open.changes);
+            taken.push(RemoteTransaction { changes, ..*open });
+            (open.is_continued, *bytes) = (true, 0);
+        }
+        taken
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn send(stream: &mut Stream, message: &LogicalReplicationMessage) -> SqlResult<()> {
+        let body = pg_walstream::encode_message_to_bytes(message, 1);
+        stream.push([&b"w"[..], &[0; 24], &body[..]].concat().into())
+    }
+
+    fn keepalive(stream: &mut Stream, position: u64) {
+        stream.push([&b"k"[..], &position.to_be_bytes(), &[0; 9]].concat().into()).unwrap();
+    }
+
+    fn insert(bytes: usize) -> LogicalReplicationMessage {
+        LogicalReplicationMessage::Insert {
+            relation_id: 7,
+            tuple: TupleData::new(vec![ColumnData::text(vec![b'x'; bytes])]),
+        }
+    }
+
+    fn begun() -> Stream {
+        let mut stream = Stream::new(Lsn(1));
+        let relation = LogicalReplicationMessage::Relation {
+            relation_id: 7,
+            namespace: "public".into(),
+            relation_name: "t".into(),
+            replica_identity: b'd',
+            columns: vec![ColumnInfo::new(1, "a".into(), 25, -1)],
+        };
+        send(&mut stream, &LogicalReplicationMessage::Begin { final_lsn: 50, timestamp: 0, xid: 3 }).unwrap();
+        send(&mut stream, &relation).unwrap();
+        stream
+    }
+
+    const COMMIT: LogicalReplicationMessage =
+        LogicalReplicationMessage::Commit { flags: 0, commit_lsn: 50, end_lsn: 60, timestamp: 0 };
+
+    #[test]
+    fn a_keepalive_within_a_transaction_confirms_nothing() {
+        let mut stream = begun();
+        keepalive(&mut stream, 99);
+        assert_eq!(stream.position, Lsn(1));
+        send(&mut stream, &COMMIT).unwrap();
+        assert_eq!(stream.position, Lsn(60));
+        keepalive(&mut stream, 99);
+        assert_eq!(stream.position, Lsn(99));
+        assert!(send(&mut stream, &COMMIT).is_err() && send(&mut stream, &insert(1)).is_err());
+    }
+
+    #[test]
+    fn only_a_transaction_that_fills_the_memory_comes_in_parts() {
+        let mut stream = begun();
+        send(&mut stream, &insert(1)).unwrap();
+        assert!(stream.take().is_empty());
+        send(&mut stream, &insert(MAX_BYTES)).unwrap();
+        let shape = |part: &RemoteTransaction| (part.changes.len(), part.is_continued, part.end_lsn);
+        assert_eq!(Vec::from_iter(stream.take().iter().map(shape)), [(2, false, None)]);
+        assert!(!stream.is_full());
+        send(&mut stream, &COMMIT).unwrap();
+        assert_eq!(Vec::from_iter(stream.take().iter().map(shape)), [(0, true, Some(Lsn(60)))]);
+    }
+
+    proptest! {
+        #[test]
+        fn no_message_causes_a_panic(tag in "[BCRIUDTYOMk]", body in proptest::collection::vec(0..9_u8, 0..40)) {
+            drop(begun().push([&b"w"[..], &[0; 24], tag.as_bytes(), &body].concat().into()));
+            drop(begun().push([tag.as_bytes(), &body].concat().into()));
+        }
+    }
+}

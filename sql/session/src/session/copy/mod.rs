@@ -1,0 +1,590 @@
+//! COPY in a session.
+//!
+//! COPY TO runs its query in a portal of its own and writes the rows. COPY FROM has four ways to store rows:
+//!
+//! | table | how rows are stored |
+//! | --- | --- |
+//! | created in this transaction | committed immediately, in batches |
+//! | a view; with partitions, triggers or generated columns; or with WHERE | by the executor, see [`CopyInsert`] |
+//! | empty, and many rows arrive | by a bulk load, see [`staging`] |
+//! | any other | through the transaction's buffer |
+
+mod copy_insert;
+mod copy_target;
+pub(super) mod staging;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, FenceOutcome, Sequence, Table,
+    access::SequenceUse,
+    error::{SqlError, SqlResult, SqlState},
+    name::quoted,
+    role::acl,
+    table_locks::Mode,
+    types::{Datum, Format, FormatSettings},
+};
+use futures::future::BoxFuture;
+use syntax::{
+    Command, CopyStatement, check_no_parameters,
+    copy::Kind,
+    parse_one,
+    scalar::{Env, Scalar},
+};
+use table::{
+    constraint::{ConstraintEnforcer, EventQueue, RowChange},
+    counters::Counter,
+    write::{BulkWriter, ConflictCheck, Target, WriteOptions},
+};
+
+use self::{copy_insert::CopyInsert, copy_target::view_as_table};
+use super::{
+    ActiveWork, Session, Step,
+    protocol::{
+        portal::{Portal, PreparedStatement, Progress, RunningStatement, Source, Tag},
+        step::{CopyFormat, RowBatch},
+    },
+    transaction::State,
+};
+use crate::{
+    copy::{Input, RowWriter, columns_of},
+    name_parser::NameParser,
+    plan::PlanKind,
+};
+
+/// The number of rows that COPY processes in one batch.
+const ROWS_AT_ONCE: usize = 1000;
+/// COPY FROM stores its parsed rows after this many bytes of input, even if they do not fill a batch.
+const BYTES_AT_ONCE: usize = 16 << 20;
+
+/// The state of a running COPY … TO STDOUT.
+pub struct CopyOut {
+    query: Portal,
+    writer: RowWriter,
+    stage: Stage,
+    count: u64,
+}
+
+/// The protocol response that a COPY TO sends next.
+enum Stage {
+    Response,
+    Rows,
+    End,
+    Tag,
+}
+
+/// The state of a running COPY … FROM STDIN.
+pub(super) struct CopyIn {
+    target: Target,
+    input: Input,
+    sink: Sink,
+    /// The columns filled from a sequence: position, sequence, and the cast to the column's type.
+    drawn: Vec<(usize, Sequence, Scalar)>,
+    /// The rows that have been parsed but not stored yet.
+    rows: Vec<Vec<Datum>>,
+    /// The number of input bytes received since rows were last stored.
+    unstored: usize,
+    announced: bool,
+    count: u64,
+    single: bool,
+    /// The checks of foreign keys and deferrable constraints, which run when all rows have come.
+    checks: EventQueue,
+    /// The session's format settings, with the transaction's start time.
+    settings: FormatSettings,
+}
+
+enum Sink {
+    /// Rows are bulk-loaded into storage that other transactions cannot see yet, and committed in batches.
+    Bulk(Box<BulkWriter>),
+    /// No destination is chosen yet: rows are collected until there are enough for a bulk load.
+    Undecided,
+    /// Rows go into the transaction's write buffer, which is written to the stores when it is full.
+    Buffer,
+    /// Rows go through an INSERT in the executor, e.g. for triggers or partitions.
+    Insert(Box<CopyInsert>),
+    /// The COPY fails with this error as soon as the client has sent something.
+    Refusal(SqlError),
+}
+
+impl CopyOut {
+    /// How many rows were copied.
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+
+    fn write(&mut self, batch: &RowBatch) -> SqlResult<()> {
+        for row in 0..batch.len() {
+            let datums: Vec<Datum> = (0..batch.width()).map(|at| batch.datum(row, at)).collect::<SqlResult<_>>()?;
+            self.writer.row(&datums)?;
+        }
+        self.count += batch.len() as u64;
+        Ok(())
+    }
+}
+
+impl CopyIn {
+    /// Returns CopyInResponse on the first call, and `None` afterwards.
+    pub(super) fn announce(&mut self) -> Option<Step> {
+        if std::mem::replace(&mut self.announced, true) {
+            return None;
+        }
+        Some(Step::CopyIn(CopyFormat { columns: self.input.width() as i16, binary: self.input.is_binary() }))
+    }
+
+    /// Returns how many parsed rows COPY FROM collects before storing them. For a bulk load this is usually 1, so that
+    /// an error can be attributed to the input line that was just read.
+    fn rows_at_once(&self) -> usize {
+        match &self.sink {
+            Sink::Bulk(_) if self.drawn.is_empty() && !self.target.table.checks_new_rows() => 1,
+            Sink::Bulk(_) | Sink::Buffer | Sink::Insert(_) | Sink::Refusal(_) => ROWS_AT_ONCE,
+            Sink::Undecided => staging::LEAST_ROWS,
+        }
+    }
+}
+
+impl Session {
+    /// Starts a COPY. `single` means that it is alone in its message and outside of a transaction block.
+    pub(super) fn copy<'a>(
+        &'a mut self,
+        copy: &'a CopyStatement,
+        single: bool,
+    ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            let copy = &copy.for_client(self.client_encoding());
+            let mut running = RunningStatement::with_tag(Tag::Fixed("COPY".to_owned()));
+            running.source = match copy.what.from {
+                true => self.copy_from(copy, single).await?,
+                false => Source::CopyOut(Box::new(self.copy_out(copy).await?)),
+            };
+            running.single = single;
+            Ok(running)
+        })
+    }
+
+    async fn copy_out(&mut self, copy: &CopyStatement) -> SqlResult<CopyOut> {
+        self.open(false)?;
+        self.catalog.held().await?;
+        let (text, table) = match &copy.what.table {
+            None => (copy.what.query.clone(), None),
+            Some(table) => table_query(&self.snapshot(), table, &copy.what.columns)?,
+        };
+        let placed = |error: SqlError| match &copy.what.table {
+            None => error.shifted(copy.what.query_at as u32),
+            // The query was generated, so a position in it would mean nothing to the client.
+            Some(_) => error.without_position(),
+        };
+        check_no_parameters(&text).map_err(placed)?;
+        let command = parse_one(&text).map_err(placed)?;
+        if matches!(command, Command::Utility(_)) {
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "COPY (SELECT INTO) is not supported"));
+        }
+        let prepared = self.prepare_command(text, command, Vec::new()).map_err(placed)?;
+        // Mark the query as simple-protocol, so that replanning is allowed to change its result columns.
+        let mut query = Portal::new(Arc::new(PreparedStatement { simple: true, ..prepared }), Vec::new());
+        if let PlanKind::Query(plan) = &query.plan.kind
+            && let Some(error) = &plan.no_copy
+        {
+            return Err(error.clone());
+        }
+        if query.plan.fields.is_none() {
+            let message = "COPY query must have a RETURNING clause";
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        if copy.layout.kind == Kind::Binary {
+            query.formats = vec![Format::Binary];
+        }
+        let started = self.start(&mut query, false).await.map_err(placed)?;
+        query.progress = Progress::Running(Box::new(started));
+        let fields = query.plan.fields.iter().flat_map(|fields| fields.iter());
+        let columns = fields.map(|field| (field.name.clone(), field.column_type));
+        let writer = RowWriter::new(columns, table.as_deref(), &copy.layout, &self.settings.format)?;
+        self.backend.begins_progress("COPY TO", table.map_or(0, |table| table.id), 0);
+        Ok(CopyOut { query, writer, stage: Stage::Response, count: 0 })
+    }
+
+    /// Returns the next protocol response of a COPY TO; `None` after the last one.
+    pub(super) fn next_copied<'a>(&'a mut self, copy: &'a mut CopyOut) -> BoxFuture<'a, SqlResult<Option<Step>>> {
+        Box::pin(async move {
+            loop {
+                match copy.stage {
+                    Stage::Response => {
+                        copy.stage = Stage::Rows;
+                        let (columns, binary) = (copy.writer.width() as i16, copy.writer.is_binary());
+                        return Ok(Some(Step::CopyOut(CopyFormat { columns, binary })));
+                    }
+                    Stage::Rows => {
+                        match self.advance(&mut copy.query, &mut Some(ROWS_AT_ONCE as u64)).await? {
+                            Some(Step::Rows(batch)) => {
+                                copy.write(&batch)?;
+                                self.backend.progresses(batch.len(), 0);
+                            }
+                            _ => {
+                                copy.writer.finish();
+                                copy.stage = Stage::End;
+                            }
+                        }
+                        if let Some(data) = copy.writer.take() {
+                            self.backend.progresses(0, data.iter().map(|message| message.len()).sum());
+                            return Ok(Some(Step::CopyData(data)));
+                        }
+                    }
+                    Stage::End => {
+                        copy.stage = Stage::Tag;
+                        return Ok(Some(Step::CopyEnd));
+                    }
+                    Stage::Tag => return Ok(None),
+                }
+            }
+        })
+    }
+
+    /// Tries to take the table locks of a COPY. Returns `false` after a wait or a catalog change; the caller must then
+    /// resolve the tables again.
+    async fn enter_tables(&mut self, tables: &[(u32, Mode)]) -> SqlResult<bool> {
+        let snapshot = self.snapshot();
+        let planned = match &self.transaction.state {
+            State::Open(open) => open.pending.as_ref().map_or(snapshot.version, |pending| pending.base_version),
+            _ => snapshot.version,
+        };
+        let (catalog, fence, past) = (&self.catalog, &self.transaction.fence, self.is_past());
+        let entered = fence.enter(tables, past, planned, || catalog.current_version());
+        fence.check()?;
+        match entered {
+            FenceOutcome::Yes => Ok(true),
+            FenceOutcome::Blocked(table, mode) => {
+                self.snapshot_before_wait().await?;
+                let ask = self.ask("COPY");
+                self.wait_for_table((table, mode), &ask).await.map(|_| false)
+            }
+            FenceOutcome::Stale => {
+                self.rebase();
+                Ok(false)
+            }
+        }
+    }
+
+    /// Resolves and locks the table of COPY FROM. Returns it with the catalog that it was resolved in.
+    async fn entered(
+        &mut self,
+        named: &(Option<String>, String),
+        columns: &[String],
+    ) -> SqlResult<(Table, Arc<CatalogSnapshot>)> {
+        loop {
+            let snapshot = self.snapshot();
+            let table = match (copied_table(&snapshot, named, true), snapshot.view(named.0.as_deref(), &named.1)) {
+                // The INSERT that stores the rows checks the privileges on a view, and locks it.
+                (Err(_), Some(view)) => return Ok((view_as_table(view, &snapshot)?, Arc::clone(&snapshot))),
+                (table, _) => table?.clone(),
+            };
+            snapshot.check_columns(&table, &columns_of(&table, columns)?, acl::INSERT)?;
+            table.check_collator_versions()?;
+            if snapshot.policies_for(&table, snapshot.user())?.is_some() {
+                let message = "COPY FROM not supported with row-level security";
+                return Err(
+                    SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("Use INSERT statements instead.")
+                );
+            }
+            if self.enter_tables(&snapshot.reached_by_insert(table.id)).await? {
+                return Ok((table, snapshot));
+            }
+        }
+    }
+
+    async fn copy_from(&mut self, copy: &CopyStatement, single: bool) -> SqlResult<Source> {
+        let Some(named) = &copy.what.table else { return Err(SqlError::internal("COPY FROM without a table")) };
+        self.catalog.held().await?;
+        let (table, snapshot) = self.entered(named, &copy.what.columns).await?;
+        self.txn().await?;
+        self.admit_write("COPY FROM", table.is_temporary())?;
+        let now_us = self.open(false)?.now_us;
+        let (target, settings) = (Target::new(Arc::clone(&table)), self.timed_settings());
+        let stores_no_rows = table.family.partitioned_by.is_some() || snapshot.by_id(table.id).is_none();
+        let inserts = stores_no_rows || snapshot.computes_rows(table.id) || copy.what.condition.is_some();
+        let refusal = self.copy_refusal(&table, copy, &snapshot)?;
+        let (mut input, sink) = match inserts {
+            _ if let Some(error) = &refusal => {
+                (Input::of_values(&table, copy, &settings)?, Sink::Refusal(error.clone()))
+            }
+            true => (
+                Input::of_values(&table, copy, &settings)?,
+                Sink::Insert(Box::new(CopyInsert::new(self, &table, copy)?)),
+            ),
+            false => (Input::new(target.clone(), copy, &settings, now_us)?, self.sink(&target, single).await?),
+        };
+        input.names = NameParser::new(&table, &snapshot)?.map(|names| (names, self.facts()));
+        let sequence = |(at, stored): &(usize, Scalar)| {
+            let id = table.columns[*at].sequence.unwrap_or(0);
+            let sequence = snapshot.sequence(id).ok_or_else(|| SqlError::undefined_table(&id.to_string()))?;
+            snapshot.check_sequence(sequence, SequenceUse::Next(&[table.id]))?;
+            Ok((*at, Sequence::clone(sequence), stored.clone()))
+        };
+        let drawn = input.drawn().iter().map(sequence).collect::<SqlResult<Vec<_>>>()?;
+        let space = &self.transaction.cumulative.spill;
+        let checks =
+            if matches!(sink, Sink::Bulk(_)) { EventQueue::for_bulk_load(space) } else { EventQueue::new(space) };
+        self.copy_in = Some(Box::new(CopyIn {
+            target,
+            input,
+            sink,
+            drawn,
+            rows: Vec::new(),
+            unstored: 0,
+            announced: false,
+            count: 0,
+            single,
+            checks,
+            settings,
+        }));
+        self.backend.begins_progress("COPY FROM", table.id, 0);
+        Ok(Source::CopyIn)
+    }
+
+    /// Chooses how COPY FROM stores rows when it does not need the executor: by bulk load or through the write buffer.
+    /// If that depends on the number of rows, the choice is postponed.
+    async fn sink(&mut self, target: &Target, single: bool) -> SqlResult<Sink> {
+        Ok(match self.begin_load(&target.table, false).await? {
+            Some(writer) => Sink::Bulk(Box::new(writer)),
+            None if single && staging::suits(&target.table, self.settings.actor().replica) => Sink::Undecided,
+            None => Sink::Buffer,
+        })
+    }
+
+    /// Handles CopyData from the client, after [`Step::CopyIn`]. An error ends the COPY; the caller must skip further
+    /// data.
+    pub fn copy_data(&mut self, data: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            let Some(mut copy) = self.copy_in.take() else { return Err(no_copy()) };
+            copy.unstored += data.len();
+            self.backend.progresses(0, data.len());
+            copy.input.feed(data);
+            let fed = self.copy_rows(&mut copy).await;
+            self.copied(copy, fed)
+        })
+    }
+
+    /// Handles the result of a COPY step: keeps the COPY running on success, and fails the transaction on an error.
+    fn copied(&mut self, copy: Box<CopyIn>, result: SqlResult<()>) -> SqlResult<()> {
+        match result {
+            Ok(()) => {
+                self.copy_in = Some(copy);
+                Ok(())
+            }
+            Err(error) => {
+                let error = self.snapshot().redacted(error);
+                // Discard the remaining statements of a Query message, and end its implicit transaction.
+                let simple = matches!(std::mem::replace(&mut self.active, ActiveWork::Nothing), ActiveWork::Simple(_));
+                self.fail(copy.single);
+                if simple {
+                    self.end_implicit();
+                }
+                if matches!(copy.sink, Sink::Refusal(_)) {
+                    return Err(error);
+                }
+                // An error from writing a batch of rows cannot be attributed to an input line, so give the table's name
+                // as its context.
+                Err(error.with_place(format!("COPY {}", copy.target.table.name)))
+            }
+        }
+    }
+
+    async fn copy_rows(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
+        self.backend.cancel.check()?;
+        if let Sink::Refusal(error) = &copy.sink {
+            return Err(error.clone());
+        }
+        let mut read = 0;
+        while let Some(row) = copy.input.next_row()? {
+            read += 1;
+            if let Sink::Insert(insert) = &mut copy.sink {
+                insert.count(&row, &copy.settings);
+            }
+            copy.rows.push(row);
+            if copy.rows.len() >= copy.rows_at_once() {
+                self.store_copied(copy).await?;
+            }
+        }
+        match &copy.sink {
+            Sink::Insert(insert) => self.backend.set_copied_rows(insert.accepted_rows, insert.excluded_rows),
+            _ => self.backend.progresses(read, 0),
+        }
+        match copy.unstored > BYTES_AT_ONCE {
+            true => self.store_copied(copy).await,
+            false => Ok(()),
+        }
+    }
+
+    /// Decides whether COPY FROM uses a bulk load or the transaction's write buffer. Called before any row is stored.
+    async fn decide(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
+        let has_many = copy.rows.len() >= staging::LEAST_ROWS || copy.unstored > BYTES_AT_ONCE;
+        copy.sink = match self.begin_load(&copy.target.table, has_many).await? {
+            Some(writer) => {
+                copy.target = writer.target().clone();
+                Sink::Bulk(Box::new(writer))
+            }
+            None => Sink::Buffer,
+        };
+        Ok(())
+    }
+
+    /// Stores the rows that COPY FROM has parsed so far: by a bulk load, in the write buffer, or for a later INSERT.
+    async fn store_copied(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
+        if matches!(copy.sink, Sink::Undecided) {
+            self.decide(copy).await?;
+        }
+        let mut rows = std::mem::take(&mut copy.rows);
+        copy.unstored = 0;
+        if rows.is_empty() {
+            return Ok(());
+        }
+        if let Sink::Insert(insert) = &mut copy.sink {
+            return rows.iter().try_for_each(|row| insert.push(row));
+        }
+        copy.count += rows.len() as u64;
+        if let Some(at) = copy.target.table.row_id() {
+            for row in &mut rows {
+                row[at] = Datum::Int8(self.gateway.row_ids().next().await?);
+            }
+        }
+        for (at, sequence, stored) in &copy.drawn {
+            let values = self.backend.sequences.next(sequence, rows.len()).await?;
+            for (row, value) in rows.iter_mut().zip(values) {
+                row[*at] = stored.eval(&Env::of_row(&[Datum::Int8(value)]))?;
+            }
+        }
+        let is_line_by_line = copy.rows_at_once() == 1;
+        if is_line_by_line {
+            copy.input.skip_checks();
+        }
+        match &mut copy.sink {
+            Sink::Bulk(writer) => {
+                for row in &rows {
+                    writer.push(row, &copy.settings).await.map_err(|error| {
+                        let is_of_line =
+                            is_line_by_line && rows.len() == 1 && error.sqlstate != SqlState::UNIQUE_VIOLATION;
+                        if is_of_line { copy.input.in_line(error) } else { error }
+                    })?;
+                }
+            }
+            _ => self.copy_buffer(&copy.target, &rows, copy.single).await?,
+        }
+        self.transaction.cumulative.counters.wrote(Counter::Inserted, &copy.target.table, rows.len() as u64);
+        if copy.target.table.checks_new_rows() {
+            let (state, (reader, _)) = (self.links("COPY FROM STDIN")?, self.reader().await?);
+            let integrity = ConstraintEnforcer { reader: &reader, state: &state };
+            rows.iter().try_for_each(|row| {
+                integrity.queue_row(&mut copy.checks, &copy.target.table, RowChange::Insert(row))
+            })?;
+        }
+        Ok(())
+    }
+
+    async fn copy_buffer(&mut self, target: &Target, rows: &[Vec<Datum>], single: bool) -> SqlResult<()> {
+        tracing::trace!(write_path = "copy");
+        let txn = self.txn().await?;
+        let locking = self.locking("COPY FROM STDIN")?;
+        // Outside of a transaction block, check for duplicate keys without locking them. The commit follows at once and
+        // detects conflicts.
+        let conflict_check = if single { ConflictCheck::Read } else { ConflictCheck::Locked(&locking) };
+        let options = WriteOptions { conflict_check, settings: &self.timed_settings(), plant: self.gateway.plant() };
+        self.guard().run(target.insert(&txn, rows, options)).await
+    }
+
+    /// Handles CopyDone from the client. The caller then asks for the next step.
+    pub fn copy_done(&mut self) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            let Some(mut copy) = self.copy_in.take() else { return Err(no_copy()) };
+            let done = self.copy_end(&mut copy).await;
+            let (count, single) = (copy.count, copy.single);
+            self.copied(copy, done)?;
+            self.copy_in = None;
+            if single {
+                self.checked()?;
+                self.commit().await?;
+            }
+            self.end_copy(format!("COPY {count}"));
+            Ok(())
+        })
+    }
+
+    async fn copy_end(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
+        copy.input.finish();
+        self.copy_rows(copy).await?;
+        self.store_copied(copy).await?;
+        match std::mem::replace(&mut copy.sink, Sink::Buffer) {
+            Sink::Bulk(writer) => self.end_load(*writer).await?,
+            Sink::Insert(insert) => {
+                gateway::thread::enter().await?;
+                copy.count = insert.run(self)?;
+            }
+            Sink::Undecided | Sink::Buffer | Sink::Refusal(_) => {}
+        }
+        if copy.checks.is_empty() {
+            return Ok(());
+        }
+        let (state, (reader, _)) = (self.links("COPY FROM STDIN")?, self.reader().await?);
+        self.guard()
+            .run(ConstraintEnforcer { reader: &reader, state: &state }.enforce(&mut copy.checks, &copy.settings))
+            .await
+    }
+
+    /// Handles CopyFail from the client: ends the COPY with 57014.
+    pub async fn copy_fail(&mut self, message: &str) -> SqlResult<()> {
+        let Some(copy) = self.copy_in.take() else { return Err(no_copy()) };
+        let error = SqlError::new(SqlState::QUERY_CANCELED, format!("COPY from stdin failed: {message}"));
+        self.copied(copy, Err(error))
+    }
+}
+
+fn no_copy() -> SqlError {
+    SqlError::new(SqlState::PROTOCOL_VIOLATION, "no COPY FROM STDIN is under way")
+}
+
+/// Returns the table that COPY names. Fails with 42P01 if it is unknown, and 42809 for an unsuitable kind of relation.
+fn copied_table<'a>(
+    snapshot: &'a CatalogSnapshot,
+    (schema, name): &(Option<String>, String),
+    from: bool,
+) -> SqlResult<&'a Table> {
+    let way = if from { "to" } else { "from" };
+    let refused =
+        |what: &str| SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot copy {way} {what} \"{name}\""));
+    let unknown = match snapshot.resolve(schema.as_deref(), name) {
+        Ok(table) if table.family.partitioned_by.is_some() && !from => {
+            return Err(refused("partitioned table").with_hint("Try the COPY (SELECT ...) TO variant."));
+        }
+        Ok(table) if table.family.materialized.is_none() => return Ok(table),
+        Ok(_) if from => return Err(refused("materialized view")),
+        Ok(_) => return Err(refused("materialized view").with_hint("Try the COPY (SELECT ...) TO variant.")),
+        Err(error) => error,
+    };
+    match snapshot.view(schema.as_deref(), name) {
+        Some(_) => Err(refused("view").with_hint("Try the COPY (SELECT ...) TO variant.")),
+        None if snapshot.resolve_sequence(schema.as_deref(), name).is_ok() => Err(refused("sequence")),
+        None => Err(unknown),
+    }
+}
+
+/// Builds the SELECT that implements `COPY table TO`. Also returns the table's descriptor; `None` for a system table.
+fn table_query(
+    snapshot: &Arc<CatalogSnapshot>,
+    named: &(Option<String>, String),
+    columns: &[String],
+) -> SqlResult<(String, Option<Table>)> {
+    let list = |names: Vec<&String>| names.into_iter().map(|name| quoted(name)).collect::<Vec<_>>().join(", ");
+    match copied_table(snapshot, named, false) {
+        Ok(table) => {
+            let names = columns_of(table, columns)?.into_iter().map(|at| &table.columns[at].name).collect();
+            let (schema, name) = (quoted(&table.schema), quoted(&table.name));
+            // COPY TO does not include the rows of child tables.
+            let only = if table.family.has_others_rows() { "ONLY " } else { "" };
+            Ok((format!("SELECT {} FROM {only}{schema}.{name}", list(names)), Some(Arc::clone(table))))
+        }
+        Err(_) if pg::relations::named(named.0.as_deref().unwrap_or("pg_catalog"), &named.1).is_some() => {
+            let names = if columns.is_empty() { "*".to_owned() } else { list(columns.iter().collect()) };
+            let schema = named.0.as_deref().unwrap_or("pg_catalog");
+            Ok((format!("SELECT {names} FROM {}.{}", quoted(schema), quoted(&named.1)), None))
+        }
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,181 @@
+//! Finds the row that WHERE CURRENT OF means. A cursor knows the storage key that its row had at the cursor's snapshot.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, Table,
+    error::{SqlError, SqlResult, SqlState},
+    types::values,
+};
+use kv::{LockedRow, OnLocked, RowLockMode, RowStatus, Txn};
+use pg::{
+    Statement, Value, WriteKind,
+    current_of::CursorTable,
+    oids::{id_of, oid_of},
+};
+use planner::plan::{NodeKind, Plan};
+use proto::{Timestamp, keyspace::PREFIX_LEN};
+use table::{
+    codec::TableCodec,
+    dead_rows::is_dead,
+    write::locking::{RowLocking, concurrent_change, moved_away},
+};
+
+use crate::session::{host::SessionHost, protocol::portal::HoldState, query::query_portal::QueryRows};
+
+fn invalid_state(cursor: &str, problem: impl std::fmt::Display) -> SqlError {
+    SqlError::new(SqlState("24000"), format!("cursor \"{cursor}\" {problem}"))
+}
+
+/// Returns the error 24000 for a cursor that does not read `table` in a way that identifies its rows.
+fn not_scanned(table: &Table, (cursor, query): (&str, &Statement)) -> SqlError {
+    let name = &table.name;
+    match query.query().row_marks.is_empty() {
+        true => invalid_state(cursor, format!("is not a simply updatable scan of table \"{name}\"")),
+        false => invalid_state(cursor, format!("does not have a FOR UPDATE/SHARE reference to table \"{name}\"")),
+    }
+}
+
+/// Returns the position among the cursor's tables of the one whose scan includes `target`. Fails with 24000 unless
+/// there is exactly one.
+fn place_of(target: &Table, (cursor, query): (&str, &Statement), catalog: &CatalogSnapshot) -> SqlResult<usize> {
+    let includes = |scanned: &CursorTable| match id_of(scanned.oid) {
+        Some(id) if !scanned.only => catalog.descendants(id).iter().any(|member| member.id == target.id),
+        id => id == Some(target.id),
+    };
+    let (tables, name) = (query.cursor_tables(), &target.name);
+    let places = Vec::from_iter((0..tables.len()).filter(|at| includes(&tables[*at])));
+    match places[..] {
+        [place] => Ok(place),
+        [] if query.has_cursor_subquery() => {
+            Err(SqlError::unsupported("WHERE CURRENT OF a cursor over a view or a subquery"))
+        }
+        [] => Err(not_scanned(target, (cursor, query))),
+        _ => Err(invalid_state(cursor, format!("has multiple FOR UPDATE/SHARE references to table \"{name}\""))),
+    }
+}
+
+/// Returns whether an index of `table` may deliver the order of a query that reads it alone.
+fn may_order_by_index(table: &Table, query: &Statement) -> bool {
+    let has_index = |(at, _): (usize, _)| {
+        table.key.contains(&at) || table.indexes.iter().flat_map(|index| &index.columns).any(|column| column.at == at)
+    };
+    let column = query.first_sort_column().and_then(|place| table.visible().nth(place));
+    !table.expression_indexes.is_empty() || column.is_some_and(has_index)
+}
+
+/// Fails with 24000 unless the cursor's plan scans each of `members`, the tables that the statement changes. A cursor
+/// that locks no rows must not sort them either. It may if it has an index for that, which PostgreSQL's plan may use.
+fn check_plan(members: &[&Table], (cursor, query): (&str, &Statement), plan: &Plan) -> SqlResult<()> {
+    let scans = plan.nodes().into_iter().filter_map(|node| match &*node.kind {
+        NodeKind::Scan(scan) => Some(scan.table.id),
+        _ => None,
+    });
+    let (scanned, sorts) = (BTreeSet::from_iter(scans), query.query().row_marks.is_empty() && plan.root.has_sort());
+    for member in members.iter().filter(|member| member.family.partitioned_by.is_none()) {
+        if !scanned.contains(&member.id) || (sorts && !may_order_by_index(member, query)) {
+            return Err(not_scanned(member, (cursor, query)));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the storage key of the row that has this primary key.
+fn storage_key(table: &Table, primary_key: &[Value]) -> SqlResult<Vec<u8>> {
+    let datum = |(value, at): (&Value, &usize)| values::datum(value.clone(), table.columns[*at].column_type);
+    let datums = primary_key.iter().zip(&table.key).map(datum).collect::<SqlResult<Vec<_>>>()?;
+    Ok(TableCodec::new(table).key_of(&datums)?.to_vec())
+}
+
+fn table_of(oid: u32, catalog: &CatalogSnapshot) -> SqlResult<&Table> {
+    id_of(oid).and_then(|id| catalog.by_id(id)).ok_or_else(|| SqlError::undefined_table(&oid.to_string()))
+}
+
+/// Returns the table and the storage key that a cursor's current row had at the cursor's snapshot. `place` is the
+/// position of the scanned table among those of the cursor.
+fn row_address<'c>(
+    (cursor, source): (&str, &QueryRows),
+    place: usize,
+    catalog: &'c CatalogSnapshot,
+) -> SqlResult<(&'c Table, Vec<u8>)> {
+    let address = source.rows.address().ok_or_else(|| invalid_state(cursor, "is not positioned on a row"))?;
+    let (member, key) = match (source.query.cursor_key_table(), address.get(2 * place..)) {
+        (Some(table), _) => (table_of(oid_of(table.id), catalog)?, storage_key(table, address)?),
+        (_, Some([Value::Oid(member), Value::Bytea(key), ..])) => (table_of(*member, catalog)?, key.clone()),
+        _ => return Err(SqlError::internal("a cursor lacks its hidden columns")),
+    };
+    if is_dead(&key) {
+        return Err(concurrent_change());
+    }
+    // Take the key's prefix from the table, because ROLLBACK TO may have moved its rows to new storage.
+    Ok((member, [&member.rows().start[..PREFIX_LEN], key.get(PREFIX_LEN..).unwrap_or_default()].concat()))
+}
+
+/// Locks the row that `key` held at the snapshot `since`, and returns the key that it has now. That is empty if another
+/// transaction has deleted the row. Fails with 40001 if the statement of `txn` cannot see the row under its new key.
+async fn follow_row(
+    txn: &Txn,
+    (key, since): (Bytes, Timestamp),
+    (locking, mode): (&RowLocking, RowLockMode),
+) -> SqlResult<Vec<u8>> {
+    let old = LockedRow { fate: RowStatus::Moved { key: key.clone(), at: since }, ..LockedRow::default() };
+    let (new_key, row) = txn.follow_row(key.clone(), old, &locking.request(mode, OnLocked::Wait)).await?;
+    match row.value {
+        _ if row.fate == RowStatus::Untraceable => Err(moved_away()),
+        None => Ok(Vec::new()),
+        _ if new_key != key && txn.read_ts_taken().is_some_and(|ts| row.commit_ts > ts) => Err(concurrent_change()),
+        Some(_) => Ok(new_key.to_vec()),
+    }
+}
+
+impl SessionHost<'_> {
+    /// Returns the storage key of a cursor's current row, or an empty one if the row is gone. `arguments` are the
+    /// cursor's name, the oid of the table that the statement changes, and whether it has ONLY. Fails with 34000 for an
+    /// unknown cursor, and with 24000 if it is on no row of that table.
+    pub(crate) fn current_of(&self, arguments: &[Value]) -> SqlResult<Value> {
+        let [Value::Text(name), Value::Oid(target), Value::Bool(only)] = arguments else {
+            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, "the cursor variable of WHERE CURRENT OF is null"));
+        };
+        let (name, catalog) = (name.as_str(), self.function_catalog());
+        let mut session = self.session.borrow_mut();
+        let locking = session.locking(self.scope.query.map_or("", |query| &**query.text()))?;
+        let portal = session.portals.get_mut(name).ok_or_else(|| super::no_cursor(name))?;
+        if portal.hold == HoldState::Done {
+            return Err(invalid_state(name, "is held from a previous transaction"));
+        }
+        let is_cursor = portal.cursor.is_some();
+        let source = portal.query_rows().filter(|_| is_cursor);
+        let source = source.ok_or_else(|| SqlError::unsupported("WHERE CURRENT OF a portal of the protocol"))?;
+        let scan = source.scan.as_deref().filter(|_| source.query.write_kind.is_none());
+        let (plan, reader) = scan.ok_or_else(|| invalid_state(name, "is not a SELECT query"))?;
+        let (target, cursor) = (table_of(*target, &catalog)?, (name, source.query.statement()));
+        let place = place_of(target, cursor, &catalog)?;
+        check_plan(&if *only { vec![target] } else { catalog.visible_descendants(target.id) }, cursor, plan)?;
+        let (member, key) = row_address((name, &*source), place, &catalog)?;
+        let mut key = source.rows.current_key.clone().unwrap_or(key);
+        let Some(txn) = self.scope.reader.map(|own| own.txn(member.storage_id)) else { return Ok(Value::Bytea(key)) };
+        let (of_cursor, has_key) = (reader.txn(member.storage_id), member.row_id().is_none());
+        // A transaction cannot follow a row that it has moved to another key, nor tell that from deleting the row.
+        if has_key && (txn.own(&key) == Some(None) || (of_cursor.has_displaced(&key) && txn.own(&key).is_some())) {
+            let feature = "WHERE CURRENT OF a row that the transaction has deleted or given another primary key";
+            return if source.rows.is_deleted {
+                Ok(Value::Bytea(Vec::new()))
+            } else {
+                Err(SqlError::unsupported(feature))
+            };
+        }
+        let deletes = self.scope.query.is_some_and(|query| query.write_kind == Some(WriteKind::Delete));
+        let is_protected = source.query.locks_rows
+            || source.rows.current_key.is_some()
+            || locking.isolation.keeps_snapshot()
+            || reader.is_unpublished(member.storage_id);
+        if let Some(since) = of_cursor.read_ts_taken().filter(|_| has_key && !is_protected) {
+            let mode = if deletes { RowLockMode::Update } else { RowLockMode::NoKeyUpdate };
+            key = self.guard.block_on(Box::pin(follow_row(txn, (Bytes::from(key), since), (&locking, mode))))??;
+            source.rows.current_key = Some(key.clone());
+        }
+        source.rows.is_deleted |= deletes;
+        Ok(Value::Bytea(key))
+    }
+}

@@ -1,0 +1,335 @@
+//! The functions behind the cumulative statistics views such as `pg_stat_user_tables`, and those that reset them
+//! (PostgreSQL manual, 28.2).
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use catalog::{
+    CatalogSnapshot,
+    access::denied,
+    error::{SqlError, SqlResult, SqlState},
+    name::PG_CATALOG,
+    oids,
+    types::Datum,
+};
+use proto::wire::{CountersRequest, StatementsRequest, gateway_request::Body};
+use table::{
+    counters::{Counter, SessionCounters, Totals},
+    spill::SpillSpace,
+    statistics::{self, Summary},
+};
+
+use crate::session::{
+    Session,
+    settings::{FETCH_CONSISTENCY, SEARCH_PATH, TrackFunctions},
+};
+
+/// The maximum number of values that a transaction keeps under `stats_fetch_consistency = cache`.
+const MAX_CACHED_VALUES: usize = 100_000;
+
+/// The cumulative statistics of the cluster at one time.
+struct StatisticsSnapshot {
+    totals: Totals,
+    /// The table statistics that ANALYZE has collected, by the table's storage id (its key prefix).
+    summaries: BTreeMap<u32, Summary>,
+    sessions: BTreeMap<u32, i32>,
+    /// When the snapshot was taken, in microseconds since 1970.
+    taken_us: u64,
+}
+
+/// A session's own counts, and what it has read of the cluster's.
+pub(crate) struct CumulativeStatistics {
+    pub counters: Arc<SessionCounters>,
+    /// The node's working memory, with its temporary files counted for the session's database.
+    pub spill: SpillSpace,
+    /// For each running call of a tracked function: its start, and the time spent in the tracked calls within it.
+    calls: Vec<(kv::Instant, Duration)>,
+    /// The snapshot of the running statement. Under `stats_fetch_consistency = snapshot` it lasts for the transaction.
+    snapshot: Option<Arc<StatisticsSnapshot>>,
+    /// The values that the transaction has read under `stats_fetch_consistency = cache`, by oid and function.
+    values: BTreeMap<(u32, String), Datum>,
+    /// The value of `stats_fetch_consistency` under which `snapshot` and `values` were read.
+    consistency: String,
+}
+
+impl CumulativeStatistics {
+    pub fn new(counters: SessionCounters, spill: SpillSpace) -> Self {
+        let (calls, snapshot, values, consistency) = Default::default();
+        CumulativeStatistics { counters: Arc::new(counters), spill, calls, snapshot, values, consistency }
+    }
+
+    pub fn begin_statement(&mut self) {
+        self.calls.clear();
+        if self.consistency != "snapshot" {
+            self.snapshot = None;
+        }
+    }
+
+    pub fn end_transaction(&mut self, committed: bool) {
+        self.counters.end_transaction(committed);
+        self.clear_snapshot();
+    }
+
+    /// Discards what has been read, like `pg_stat_clear_snapshot`.
+    pub fn clear_snapshot(&mut self) {
+        self.snapshot = None;
+        self.values.clear();
+    }
+}
+
+/// Maps the name of each `pg_stat_get_<name>` function to the counter that it returns.
+const COUNTERS: [(&str, Counter); 25] = [
+    ("numscans", Counter::Scans),
+    ("tuples_inserted", Counter::Inserted),
+    ("tuples_updated", Counter::Updated),
+    ("tuples_deleted", Counter::Deleted),
+    ("mod_since_analyze", Counter::ModifiedRows),
+    ("analyze_count", Counter::Analyses),
+    ("autoanalyze_count", Counter::AutomaticAnalyses),
+    ("function_calls", Counter::Calls),
+    ("function_total_time", Counter::CallMicros),
+    ("function_self_time", Counter::OwnCallMicros),
+    ("db_xact_commit", Counter::Commits),
+    ("db_xact_rollback", Counter::Rollbacks),
+    ("db_sessions", Counter::Sessions),
+    ("db_sessions_abandoned", Counter::AbandonedSessions),
+    ("db_sessions_fatal", Counter::FatalSessions),
+    ("db_sessions_killed", Counter::KilledSessions),
+    ("db_session_time", Counter::SessionMicros),
+    ("db_active_time", Counter::ActiveMicros),
+    ("db_idle_in_transaction_time", Counter::IdleInTransactionMicros),
+    ("db_deadlocks", Counter::Deadlocks),
+    ("db_temp_files", Counter::TemporaryFiles),
+    ("db_temp_bytes", Counter::TemporaryBytes),
+    ("db_tuples_inserted", Counter::Inserted),
+    ("db_tuples_updated", Counter::Updated),
+    ("db_tuples_deleted", Counter::Deleted),
+];
+
+/// The kinds of statistics of which PostgreSQL has one entry for the whole server.
+const SERVER_KINDS: [&str; 5] = ["archiver", "bgwriter", "checkpointer", "slru", "wal"];
+
+fn counter_named(name: &str) -> Option<Counter> {
+    COUNTERS.iter().find(|(known, _)| *known == name).map(|(_, counter)| *counter)
+}
+
+/// Returns the oid of the view that `pg_stat_reset_shared(target)` resets. Fails with 22023 for an unknown target.
+fn shared_view(target: &str) -> SqlResult<u32> {
+    let view = pg::relations::named(PG_CATALOG, &format!("pg_stat_{target}"));
+    let view = view.filter(|_| matches!(target, "archiver" | "bgwriter" | "recovery_prefetch" | "wal"));
+    view.map(|view| view.oid).ok_or_else(|| {
+        SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized reset target: \"{target}\""))
+            .with_hint("Target must be \"archiver\", \"bgwriter\", \"recovery_prefetch\", or \"wal\".")
+    })
+}
+
+/// Returns a count as its function does. A missing count is 0, except that it is NULL for a function.
+fn shown(counter: Counter, count: Option<u64>) -> Datum {
+    match (counter, count) {
+        (Counter::Calls | Counter::CallMicros | Counter::OwnCallMicros, None) => Datum::Null,
+        (Counter::CallMicros | Counter::OwnCallMicros, Some(micros)) => Datum::Float8(micros as f64 / 1000.0),
+        (Counter::SessionMicros | Counter::ActiveMicros | Counter::IdleInTransactionMicros, micros) => {
+            Datum::Float8(micros.unwrap_or(0) as f64 / 1000.0)
+        }
+        (_, count) => Datum::Int8(count.unwrap_or(0).cast_signed().max(0)),
+    }
+}
+
+/// Returns whether `oid` is that of a table, an index, a function or a database.
+fn exists(catalog: &CatalogSnapshot, oid: u32) -> bool {
+    match (catalog.table_with(oid), pg::oids::object_of(oid)) {
+        (Some(table), _) => oids::of(table.id) == oid || oids::indexes(table).any(|(own, _)| own == oid),
+        (None, Some(id)) if catalog.object(id).is_some() => true,
+        _ => catalog.databases().any(|database| oids::database(database.id) == oid),
+    }
+}
+
+impl Session {
+    /// Returns the transaction's statistics, having discarded what was read under another `stats_fetch_consistency`.
+    fn cumulative(&mut self) -> &mut CumulativeStatistics {
+        let (own, now) = (&mut self.transaction.cumulative, self.settings.show(FETCH_CONSISTENCY).unwrap_or_default());
+        if own.consistency != now {
+            now.clone_into(&mut own.consistency);
+            own.clear_snapshot();
+        }
+        own
+    }
+
+    async fn statistics_snapshot(&mut self) -> SqlResult<Arc<StatisticsSnapshot>> {
+        if let Some(known) = &self.cumulative().snapshot {
+            return Ok(Arc::clone(known));
+        }
+        let (client, mut sessions) = (self.gateway.client().clone(), BTreeMap::new());
+        for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {
+            *sessions.entry(oids::database(session.database_id)).or_default() += 1;
+        }
+        let (totals, summaries) = (Totals::fetch(&client).await?, statistics::summaries(&client).await?);
+        let snapshot = StatisticsSnapshot { totals, summaries, sessions, taken_us: self.gateway.now_us() };
+        Ok(Arc::clone(self.cumulative().snapshot.insert(Arc::new(snapshot))))
+    }
+
+    /// Returns whether the object `oid` has statistics. One that the open transaction has dropped still has them.
+    fn has_statistics(&self, oid: u32) -> bool {
+        exists(&self.snapshot(), oid) || exists(&self.catalog.of(self.backend.database.id), oid)
+    }
+
+    /// Evaluates the function `pg_stat_get_<what>`. Returns NULL for a statistic that is not tracked.
+    pub(crate) async fn statistic(&mut self, what: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+        let oid = match arguments {
+            _ if what == "subscription_stats" => {
+                let error = SqlError::unsupported("the function pg_stat_get_subscription_stats");
+                return Err(error.with_hint("Read the view pg_stat_subscription_stats."));
+            }
+            [Datum::Oid(oid)] => *oid,
+            [] if what == "snapshot_timestamp" => {
+                let own = self.cumulative();
+                let snapshot = own.snapshot.as_ref().filter(|_| own.consistency == "snapshot");
+                return Ok(snapshot.map_or(Datum::Null, |known| Datum::TimestampTz(known.taken_us.cast_signed())));
+            }
+            _ => return Ok(Datum::Null),
+        };
+        if let Some(counter) = what.strip_prefix("xact_").and_then(counter_named) {
+            let count = self.transaction.cumulative.counters.get(counter, oid);
+            return Ok(shown(counter, count.filter(|_| exists(&self.snapshot(), oid))));
+        }
+        let key = (oid, what.to_owned());
+        if let Some(known) = self.cumulative().values.get(&key) {
+            return Ok(known.clone());
+        }
+        let snapshot = self.statistics_snapshot().await?;
+        let (value, own) = (self.read_statistic(&snapshot, what, oid), self.cumulative());
+        if own.consistency == "cache" && own.values.len() < MAX_CACHED_VALUES {
+            own.values.insert(key, value.clone());
+        }
+        Ok(value)
+    }
+
+    fn read_statistic(&self, known: &StatisticsSnapshot, what: &str, oid: u32) -> Datum {
+        if let Some(counter) = counter_named(what) {
+            let is_counting = || self.transaction.cumulative.counters.get(counter, oid).map(|_| 0);
+            let count = known.totals.get(counter, oid).or_else(is_counting);
+            return shown(counter, count.filter(|_| self.has_statistics(oid)));
+        }
+        let catalog = self.snapshot();
+        let table = pg::oids::id_of(oid).and_then(|id| catalog.by_id(id));
+        let summary = table.and_then(|table| known.summaries.get(&table.storage_id));
+        let time = |micros: Option<u64>| micros.map_or(Datum::Null, |micros| Datum::TimestampTz(micros.cast_signed()));
+        let analysed = |automatic: bool| {
+            time(summary.filter(|own| own.automatic == automatic && own.analysed_us > 0).map(|own| own.analysed_us))
+        };
+        match what {
+            "live_tuples" => {
+                let counted = table.and_then(|table| known.totals.get(Counter::LiveRows, table.contents_id()));
+                shown(Counter::LiveRows, summary.map(|own| own.rows).or(counted))
+            }
+            "last_analyze_time" => analysed(false),
+            "last_autoanalyze_time" => analysed(true),
+            "db_stat_reset_time" => time(known.totals.get(Counter::ResetTime, oid)),
+            // Conflicts with recovery occur only on a standby server.
+            "db_conflict_all" => Datum::Int8(0),
+            "db_numbackends" => Datum::Int4(known.sessions.get(&oid).copied().unwrap_or(0)),
+            _ => Datum::Null,
+        }
+    }
+
+    /// Implements `pg_stat_have_stats(kind, database, object)`. Fails with 22023 for an unknown kind.
+    pub(crate) async fn have_statistics(&mut self, arguments: &[Datum]) -> SqlResult<Datum> {
+        if !self.snapshot().is_superuser() {
+            return Err(denied("permission denied for function pg_stat_have_stats"));
+        }
+        let [database, object] = [1, 2].map(|at: usize| arguments.get(at).and_then(Datum::as_i64).unwrap_or(0) as u32);
+        let Some(Datum::Text(kind)) = arguments.first() else { return Ok(Datum::Null) };
+        let is_here = database == oids::database(self.backend.database.id);
+        Ok(Datum::Bool(match kind.as_str().to_lowercase().as_str() {
+            "database" => object == 0 && self.has_statistics(database),
+            "relation" => is_here && pg::oids::table_of(object).is_some() && self.has_statistics(object),
+            "function" => is_here && !self.statistic("function_calls", &[Datum::Oid(object)]).await?.is_null(),
+            "replslot" => false,
+            "subscription" => self.catalog.current().subscriptions().any(|(own, _)| oids::view(own.id) == object),
+            known if SERVER_KINDS.contains(&known) => true,
+            _ => {
+                let message = format!("invalid statistics kind: \"{}\"", kind.as_str());
+                return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            }
+        }))
+    }
+
+    /// Runs `pg_stat_reset()`, `pg_stat_reset_single_…(oid)`, `pg_stat_reset_shared(target)` or
+    /// `pg_stat_statements_reset(role, database, query id)` on all nodes.
+    /// Fails with 42501 unless the user is a superuser.
+    pub(crate) async fn reset_statistics(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<()> {
+        if !self.snapshot().is_superuser() {
+            return Err(denied(format!("permission denied for function {name}")));
+        }
+        let own = CountersRequest { database_id: self.backend.database.id, ..CountersRequest::default() };
+        let request = match Vec::from_iter(arguments.iter().filter_map(Datum::as_i64))[..] {
+            [role, database, query_id] => {
+                let (role_oid, database_oid) = (role as u32, database as u32);
+                Body::Statements(StatementsRequest { role_oid, database_oid, query_id, reset: true })
+            }
+            [oid] => Body::Counters(CountersRequest { reset_oid: oid as u32, ..own }),
+            _ if let [Datum::Text(target)] = arguments => {
+                Body::Counters(CountersRequest { reset_oid: shared_view(target.as_str())?, ..own })
+            }
+            _ => Body::Counters(CountersRequest { reset: true, ..own }),
+        };
+        let client = self.gateway.client().clone();
+        Ok(client.ask_gateways(request).await.map(drop)?)
+    }
+
+    /// Counts a deadlock in `pg_stat_database`, if `error` reports one. Call it once for each error that leaves the
+    /// session, for the client or for a function.
+    pub fn count_error(&self, error: &SqlError) {
+        if error.is_new_deadlock {
+            self.transaction.cumulative.counters.count_event(Counter::Deadlocks);
+        }
+    }
+
+    /// Counts a session that ends without its client's request: by the fatal `error`, or else by a lost connection.
+    pub fn count_abnormal_end(&self, error: Option<&SqlError>) {
+        self.transaction.cumulative.counters.count_event(match error {
+            None => Counter::AbandonedSessions,
+            Some(error) if error.sqlstate == SqlState::CONNECTION_FAILURE => Counter::AbandonedSessions,
+            Some(error) if error.sqlstate == SqlState::ADMIN_SHUTDOWN => Counter::KilledSessions,
+            Some(_) => Counter::FatalSessions,
+        });
+    }
+
+    /// Starts to time the call of a user's function if `track_functions` says so, and returns whether it does.
+    pub(crate) fn begin_tracked_call(&mut self, is_sql: bool) -> bool {
+        let is_tracked = match self.settings.typed.track_functions {
+            TrackFunctions::None => false,
+            TrackFunctions::Procedural => !is_sql,
+            TrackFunctions::All => true,
+        };
+        if is_tracked {
+            self.transaction.cumulative.calls.push((self.gateway.config().clock.now(), Duration::ZERO));
+        }
+        is_tracked
+    }
+
+    /// Ends the innermost tracked call. It is counted for the oid `function`, which is `None` if the call has failed.
+    pub(crate) fn end_tracked_call(&mut self, function: Option<u32>) {
+        let own = &mut self.transaction.cumulative;
+        let (Some((started, within)), Some(oid)) = (own.calls.pop(), function) else { return };
+        let time = self.gateway.config().clock.now().since(started);
+        if let Some((_, of_caller)) = own.calls.last_mut() {
+            *of_caller += time;
+        }
+        own.counters.add(Counter::Calls, oid, 1);
+        own.counters.add(Counter::CallMicros, oid, time.as_micros() as u64);
+        own.counters.add(Counter::OwnCallMicros, oid, time.saturating_sub(within).as_micros() as u64);
+    }
+
+    /// Adds a completed statement to `pg_stat_statements`. Its row count is taken from the command tag.
+    pub(crate) fn count_statement(&self, sql: &str, tag: &str, started: kv::Instant) {
+        let rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
+        let by = (self.snapshot().user(), oids::database(self.backend.database.id));
+        let search_path = self.settings.show(SEARCH_PATH).unwrap_or_default();
+        self.gateway.statements().record(
+            by,
+            (sql, search_path),
+            rows,
+            self.gateway.config().clock.now().since(started),
+        );
+    }
+}

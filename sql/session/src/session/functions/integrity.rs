@@ -1,0 +1,153 @@
+//! Runs the integrity check ([`ddl::integrity`]) for `flaredb.check_table` and `flaredb ctl check`. This module
+//! checks the privileges, and takes the locks and the snapshot.
+
+use std::sync::Arc;
+
+use crate::session::node::SqlNode;
+use catalog::{
+    CatalogSnapshot, Table,
+    access::denied,
+    error::{SqlError, SqlResult, SqlState},
+    oids,
+    role::acl,
+    table_locks::Mode,
+    types::{Datum, FormatSettings},
+};
+use ddl::integrity::{self, Fault, MAX_FAULTS};
+use futures::{FutureExt, future::BoxFuture};
+use gateway::Gateway;
+use kv::Txn;
+use proto::wire::{CheckTablesRequest, CheckTablesResponse, TableFault};
+use system::access::privileges;
+use table::reader::Reader;
+
+use crate::session::{Session, host::evaluator::SessionEvaluator};
+
+const FUNCTION: &str = "flaredb.check_table";
+/// The database in which `flaredb ctl check` looks up a table if no database is given.
+const DEFAULT_DATABASE: &str = "postgres";
+
+/// Returns the tables that an integrity check reads: this table, its partitions, and the tables that they reference.
+fn tables_read(catalog: &CatalogSnapshot, table: u32) -> Vec<u32> {
+    let reached = catalog.with_partitions(table).into_iter().flat_map(|member| catalog.reached_by_insert(member.id));
+    reached.map(|(id, _)| id).collect()
+}
+
+/// The table with this oid. Fails with 42809 for another kind of relation, 42P01 for an unknown oid.
+fn table_of(catalog: &CatalogSnapshot, oid: u32) -> SqlResult<&Table> {
+    if let Some(table) = pg::oids::id_of(oid).and_then(|id| catalog.by_id(id)) {
+        return Ok(table);
+    }
+    let index = catalog.tables().flat_map(|table| oids::indexes(table)).find(|(known, _)| *known == oid);
+    Err(match index.map(|(_, name)| name.clone()).or_else(|| Some(catalog.securable(oid)?.name)) {
+        Some(name) => {
+            SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a stored table or materialized view"))
+        }
+        None => SqlError::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist")),
+    })
+}
+
+/// Fails with 42501 unless the user may read every row and column, because the check's report shows row values.
+fn authorize(catalog: &CatalogSnapshot, table: &Table) -> SqlResult<()> {
+    catalog.check_columns(table, &[], acl::SELECT)?;
+    if catalog.has_row_security(table, catalog.user()) {
+        let message = format!("query would be affected by row-level security policy for table \"{}\"", table.name);
+        return Err(denied(message));
+    }
+    Ok(())
+}
+
+impl Session {
+    /// Implements the function behind `flaredb.check_table` ([`pg::check_table::NAME`]). Returns the inconsistencies of
+    /// the table with this oid as one `text[]`, with three elements for each: kind, object and detail.
+    pub(crate) async fn call_check_table(&mut self, oid: &Datum) -> SqlResult<Datum> {
+        let oid = oid.as_i64().and_then(|oid| u32::try_from(oid).ok()).unwrap_or_default();
+        let faults = self.check_table(oid).await?;
+        let texts = faults.into_iter().flat_map(|fault| [fault.kind.name().to_owned(), fault.object, fault.detail]);
+        Ok(Datum::Other(pg::io::send(pg::oid::TEXT_ARRAY, &privileges::array(texts))?.into()))
+    }
+
+    async fn check_table(&mut self, oid: u32) -> SqlResult<Vec<Fault>> {
+        if self.is_past() {
+            return Err(SqlError::unsupported(format!("{FUNCTION} AS OF SYSTEM TIME")));
+        }
+        loop {
+            let catalog = self.snapshot();
+            let table = table_of(&catalog, oid)?;
+            authorize(&catalog, table)?;
+            let tables = tables_read(&catalog, table.id);
+            self.lock_for(FUNCTION, |_| tables.iter().map(|id| (*id, Mode::AccessShare)).collect()).await?;
+            let (reader, _) = self.newest_reader(&tables).await?;
+            // ACCESS SHARE does not block every schema change. So start over if a table's definition has changed while
+            // the locks and the snapshot were taken.
+            let newest = self.snapshot();
+            if tables.iter().all(|id| catalog.by_id(*id) == newest.by_id(*id)) {
+                let settings = FormatSettings { now_us: self.gateway.now_us() as i64, ..self.settings.format.clone() };
+                let (guard, evaluator) = (self.guard(), SessionEvaluator::for_indexes(self, table));
+                let faults =
+                    guard.run(integrity::check(&catalog, &reader, &settings, &evaluator, table.id).boxed()).await?;
+                return self.checked().map(|()| faults);
+            }
+        }
+    }
+
+    /// Returns a table reader like [`Session::reader`], but at a new snapshot. Fails with 40001 if DDL on one of
+    /// `tables` makes it unreadable at that snapshot.
+    pub(crate) async fn newest_reader(&mut self, tables: &[u32]) -> SqlResult<(Reader, Option<Txn>)> {
+        let (reader, filling) = self.reader().await?;
+        let (reader, catalog) = (reader.at_fresh_snapshot(), self.snapshot());
+        let read_ts = reader.main().read_ts().await?;
+        if tables.iter().any(|id| read_ts < catalog.usable_from(*id)) {
+            return Err(SqlError::serialization("A table was changed since the transaction began."));
+        }
+        Ok((reader, filling))
+    }
+
+    /// Checks the integrity of the table `name`, or of all permanent tables if `name` is empty. Each table is checked
+    /// in a separate transaction.
+    async fn check_database(&mut self, name: &str, response: &mut CheckTablesResponse) -> SqlResult<()> {
+        self.catalog.held().await?;
+        let catalog = self.snapshot();
+        let tables: Vec<&Table> = match name {
+            "" => catalog.tables().filter(|table| table.family.partition.is_none() && !table.is_temporary()).collect(),
+            _ => vec![table_of(&catalog, oids::relation(&catalog, name)?)?],
+        };
+        for table in tables {
+            self.begin_statement(FUNCTION)?;
+            self.open(false)?;
+            let faults = self.check_table(oids::of(table.id)).await;
+            self.rollback();
+            if faults.is_err() && self.snapshot().by_id(table.id).is_none() {
+                continue;
+            }
+            response.tables += 1;
+            for Fault { kind, object, detail } in faults?.into_iter().take(MAX_FAULTS - response.faults.len()) {
+                let (database, table) = (self.backend.database.name.clone(), table.shown_name());
+                response.faults.push(TableFault { database, table, kind: kind.name().to_owned(), object, detail });
+            }
+        }
+        Ok(())
+    }
+}
+
+impl SqlNode {
+    /// Checks the integrity of tables for an administrator, and returns the first [`MAX_FAULTS`] inconsistencies. Fails
+    /// with 3D000 or 42P01 for an unknown name.
+    pub fn check_tables<'a>(
+        self: &'a Arc<Self>,
+        request: &'a CheckTablesRequest,
+    ) -> BoxFuture<'a, SqlResult<CheckTablesResponse>> {
+        Box::pin(async move {
+            let databases: Vec<String> = match (request.database.as_str(), request.table.as_str()) {
+                ("", "") => self.gateway.known_catalog().databases().map(|database| database.name.clone()).collect(),
+                ("", _) => vec![DEFAULT_DATABASE.to_owned()],
+                (name, _) => vec![name.to_owned()],
+            };
+            let mut response = CheckTablesResponse::default();
+            for database in databases {
+                self.administrator(&database)?.check_database(&request.table, &mut response).boxed().await?;
+            }
+            Ok(response)
+        })
+    }
+}

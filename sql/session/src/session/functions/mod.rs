@@ -1,0 +1,355 @@
+//! The built-in functions that need the running session, such as `set_config`, `pg_sleep` and the advisory locks.
+//!
+//! Functions that only read the catalog are in `system::functions`.
+
+pub(super) mod cumulative_statistics;
+mod integrity;
+pub(super) mod large_objects;
+pub mod origins;
+mod record_functions;
+mod sizes;
+mod xid;
+
+use std::{sync::Arc, time::Duration};
+
+use catalog::{
+    access::SequenceUse,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    types::{Datum, PgType},
+};
+use gateway::{
+    advisory::{AdvisoryRequest, Name, Scope},
+    backend::Backend,
+};
+use proto::wire::SignalRequest;
+
+use super::{
+    Session,
+    settings::Settings,
+    transaction::{State, retry::is_repeatable_function},
+    walsender::slots,
+};
+
+/// The longest sleep or wait. Longer ones are clamped to it, to avoid overflow.
+const MAX_WAIT: Duration = Duration::from_secs(365 * 24 * 3600);
+/// How often `pg_terminate_backend` checks whether the session has ended.
+const TERMINATION_POLL: Duration = Duration::from_millis(20);
+const MICROS_A_DAY: i64 = 24 * 3600 * 1_000_000;
+/// The settings that are modes of the current transaction.
+const OF_TRANSACTION: [&str; 3] = ["transaction_isolation", "transaction_read_only", "transaction_deferrable"];
+
+/// Returns whether the setting is a mode of the current transaction, such as `transaction_isolation`.
+pub(crate) fn is_transaction_mode(name: &str) -> bool {
+    OF_TRANSACTION.iter().any(|known| known.eq_ignore_ascii_case(name))
+}
+
+/// The result of a function that returns `void`.
+fn void() -> Datum {
+    Datum::text("")
+}
+
+fn text(arguments: &[Datum], at: usize) -> Option<&str> {
+    match arguments.get(at) {
+        Some(Datum::Text(text)) => Some(text.as_str()),
+        _ => None,
+    }
+}
+
+fn is_true(arguments: &[Datum], at: usize) -> bool {
+    matches!(arguments.get(at), Some(Datum::Bool(true)))
+}
+
+impl Session {
+    /// Evaluates the built-in function `name`. Fails with 0A000 if it is not implemented.
+    pub(crate) async fn call(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+        let is_transactional_message = name == "pg_logical_emit_message" && is_true(arguments, 0);
+        if !is_repeatable_function(name) && !is_transactional_message {
+            self.note_lasting_effect();
+        }
+        match name {
+            "pg_notify" => {
+                let said = |at: usize| text(arguments, at).unwrap_or_default();
+                self.backend.pending.lock().notify(said(0), said(1))?;
+                Ok(void())
+            }
+            "set_config" => self.set_config(arguments),
+            "pg_stat_reset_subscription_stats" => {
+                Box::pin(self.reset_subscription_statistics(arguments.first())).await.map(|()| void())
+            }
+            _ if slots::is_function(name) => Box::pin(self.slot_function(name, arguments)).await,
+            _ if arguments.iter().any(Datum::is_null) => Ok(Datum::Null),
+            _ => self.call_strict(name, arguments).await,
+        }
+    }
+
+    /// Evaluates a built-in function whose result is NULL for a NULL argument. `arguments` has none.
+    async fn call_strict(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+        match name {
+            _ if let Some(what) = name.strip_prefix("pg_replication_origin_") => {
+                Box::pin(self.origin_function(what, arguments)).await
+            }
+            "current_query" => Ok(Datum::text(self.backend.current_query())),
+            "current_setting" => self.current_setting(arguments),
+            "setseed" if let [Datum::Float8(seed)] = arguments => self.set_seed(*seed).map(|()| void()),
+            "pg_client_encoding" => Ok(Datum::text(self.client_encoding().name())),
+            "pg_blocking_pids" => Box::pin(self.blocking_pids(&arguments[0])).await,
+            // ALTER SYSTEM takes effect at its commit, so nothing is left to reload.
+            "pg_reload_conf" => match self.snapshot().is_superuser() {
+                true => Ok(Datum::Bool(true)),
+                false => Err(catalog::access::denied("permission denied for function pg_reload_conf")),
+            },
+            pg::LISTENING_CHANNEL => {
+                let place = arguments[0].as_i64().unwrap_or(0) as usize;
+                Ok(self.gateway.channels().channel_of(&self.backend, place).map_or(Datum::Null, Datum::text))
+            }
+            "pg_cancel_backend" => self.signal(arguments, false).await,
+            "pg_terminate_backend" => self.signal(arguments, true).await,
+            "pg_sleep" | "pg_sleep_for" | "pg_sleep_until" => {
+                let wait = self.wait_of(arguments);
+                let clock = Arc::clone(&self.gateway.config().clock);
+                if !wait.is_zero() {
+                    clock.sleep(wait).await;
+                }
+                Ok(void())
+            }
+            pg::check_table::NAME => Box::pin(self.call_check_table(&arguments[0])).await,
+            "pg_event_trigger_table_rewrite_oid" | "pg_event_trigger_table_rewrite_reason" => self.table_rewrite(name),
+            "pg_logical_emit_message" => Box::pin(self.emit_message(arguments)).await,
+            "pg_export_snapshot" => self.export_snapshot().await.map(Datum::text),
+            _ if large_objects::is_function(name) => Box::pin(self.large_object_function(name, arguments)).await,
+            _ if name.starts_with("pg_stat_reset") || name == "pg_stat_statements_reset" => {
+                self.reset_statistics(name, arguments).await.map(|()| void())
+            }
+            _ if let Some(what) = name.strip_prefix("pg_stat_get_") => self.statistic(what, arguments).await,
+            "pg_stat_have_stats" => Box::pin(self.have_statistics(arguments)).await,
+            "pg_stat_clear_snapshot" => Ok(self.clear_statistics_snapshot()),
+            "pg_settings_get_flags" => self.setting_flags(text(arguments, 0).unwrap_or_default()),
+            "pg_postmaster_start_time" | "pg_conf_load_time" => {
+                Ok(Datum::TimestampTz(self.gateway.started_us() as i64))
+            }
+            "txid_current_if_assigned" | "pg_current_xact_id_if_assigned" if self.backend.xid() == 0 => Ok(Datum::Null),
+            "txid_status" | "pg_xact_status" => self.xid_status(&arguments[0]).await,
+            "txid_current" | "txid_current_if_assigned" => Ok(Datum::Int8(self.xid().await?.cast_signed())),
+            "pg_current_xact_id" | "pg_current_xact_id_if_assigned" => {
+                Ok(Datum::Other(self.xid().await?.to_be_bytes().to_vec().into()))
+            }
+            "txid_current_snapshot" => self.xid_snapshot(xid::TXID_SNAPSHOT).await,
+            "pg_current_snapshot" => self.xid_snapshot(xid::PG_SNAPSHOT).await,
+            _ if name.ends_with("_size") => self.size(name, arguments).await,
+            "pg_sequence_last_value" => self.last_value(&arguments[0]).await,
+            _ => match AdvisoryCall::named(name) {
+                Some(locking) => {
+                    let (backend, timeout) = (Arc::clone(&self.backend), self.lock_timeout());
+                    backend.advisory.set_timeout(timeout);
+                    locking.run(&backend, arguments).await
+                }
+                None => Err(SqlError::unsupported(format!("the function {name}"))),
+            },
+        }
+    }
+
+    /// Implements `pg_cancel_backend` and `pg_terminate_backend` for a session on any node. Returns whether the session
+    /// exists. With a timeout in milliseconds as the second argument, waits and returns whether the session has ended.
+    async fn signal(&mut self, arguments: &[Datum], terminate: bool) -> SqlResult<Datum> {
+        let timeout_ms = u64::try_from(arguments.get(1).and_then(|timeout| timeout.as_i64()).unwrap_or(0))
+            .map_err(|_| SqlError::new(SqlState("22003"), "\"timeout\" must not be negative"))?;
+        let pid = arguments[0].as_i64().and_then(|pid| u32::try_from(pid).ok()).filter(|pid| *pid > 0);
+        // No session has a process id that is zero or negative.
+        let Some(pid) = pid else { return Ok(Datum::Bool(false)) };
+        let client = self.gateway.client().clone();
+        if !self.snapshot().is_superuser() {
+            let sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
+            let targets: Vec<_> = sessions.filter(|session| session.pid == pid).collect();
+            if targets.is_empty() {
+                return Ok(Datum::Bool(false));
+            }
+            targets.iter().try_for_each(|target| self.check_signal(&target.user, terminate))?;
+        }
+        let signal = SignalRequest { pid, terminate, ..Default::default() };
+        let exists = self.gateway.backends().signal(&signal) || client.signal(signal).await?;
+        let clock = Arc::clone(&self.gateway.config().clock);
+        let deadline = clock.now() + Duration::from_millis(timeout_ms).min(MAX_WAIT);
+        if !exists || timeout_ms == 0 {
+            return Ok(Datum::Bool(exists));
+        }
+        while clock.now() < deadline {
+            clock.sleep(TERMINATION_POLL).await;
+            let gateways = client.gateways().await?;
+            if gateways.iter().all(|(_, gateway)| gateway.sessions.iter().all(|session| session.pid != pid)) {
+                return Ok(Datum::Bool(true));
+            }
+        }
+        let message = format!("backend with PID {pid} did not terminate within {timeout_ms} milliseconds");
+        self.backend.notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+        Ok(Datum::Bool(false))
+    }
+
+    /// Returns the last value that a sequence has issued; NULL before the first one.
+    async fn last_value(&mut self, oid: &Datum) -> SqlResult<Datum> {
+        let id = oid.as_i64().and_then(|oid| pg::oids::id_of(oid as u32));
+        let snapshot = self.snapshot();
+        let Some(sequence) = id.and_then(|id| snapshot.sequence(id)) else { return Ok(Datum::Null) };
+        // If the user lacks the privilege, return NULL instead of an error, because `pg_sequences` calls this for every
+        // sequence.
+        if snapshot.check_sequence(sequence, SequenceUse::Current).is_err() {
+            return Ok(Datum::Null);
+        }
+        let (reader, _) = self.reader().await?;
+        let value = self.backend.sequences.value(reader.main(), sequence).await?;
+        Ok(if value.called { Datum::Int8(value.last) } else { Datum::Null })
+    }
+
+    /// Returns a copy of the settings as SHOW reports them, including the current transaction's modes.
+    pub(crate) fn seen_settings(&self) -> SqlResult<Settings> {
+        let mut settings = self.settings.clone();
+        let (read_only, deferrable) = match &self.transaction.state {
+            State::Open(open) => (open.read_only, open.deferrable),
+            _ => (settings.typed.default_read_only, settings.typed.default_deferrable),
+        };
+        let shown = |truth| if truth { "on" } else { "off" };
+        let values = [self.isolation()?.name(), shown(read_only), shown(deferrable)];
+        for (name, value) in OF_TRANSACTION.into_iter().zip(values) {
+            if settings.show(name)? != value {
+                settings.put(name, value.to_owned());
+            }
+        }
+        Ok(settings)
+    }
+
+    fn current_setting(&self, arguments: &[Datum]) -> SqlResult<Datum> {
+        let name = text(arguments, 0).unwrap_or_default();
+        let seen = is_transaction_mode(name).then(|| self.seen_settings()).transpose()?;
+        match seen.as_ref().unwrap_or(&self.settings).show(name) {
+            Ok(value) => Ok(Datum::text(value)),
+            Err(error) if is_true(arguments, 1) && error.sqlstate == SqlState::UNDEFINED_OBJECT => Ok(Datum::Null),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Implements `pg_stat_clear_snapshot`.
+    fn clear_statistics_snapshot(&mut self) -> Datum {
+        self.transaction.cumulative.clear_snapshot();
+        void()
+    }
+
+    /// Implements `pg_settings_get_flags`, which is NULL for an unknown setting.
+    fn setting_flags(&self, name: &str) -> SqlResult<Datum> {
+        if self.settings.show(name).is_err() {
+            return Ok(Datum::Null);
+        }
+        let flags = super::settings::descriptions::flags_of(name).map(str::to_owned);
+        let array = PgType::Text.array().ok_or_else(|| SqlError::internal("text has no array type"))?;
+        catalog::types::values::datum(system::access::privileges::array(flags), array.plain())
+    }
+
+    /// Implements `set_config`, where NULL resets the setting. Returns the new value. Fails with 42704, 22023 or 55P02.
+    fn set_config(&mut self, arguments: &[Datum]) -> SqlResult<Datum> {
+        let name = text(arguments, 0)
+            .ok_or_else(|| SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SET requires parameter name"))?;
+        match text(arguments, 1) {
+            Some(value) if is_transaction_mode(name) => self.set_transaction_mode(name, value, true)?,
+            value => self.assign(name, value, is_true(arguments, 2))?,
+        }
+        self.current_setting(&arguments[..1])
+    }
+
+    /// `pg_blocking_pids`: the sessions of all nodes that keep the session `pid` from getting a lock.
+    async fn blocking_pids(&mut self, pid: &Datum) -> SqlResult<Datum> {
+        let mut waits = system::cluster::lock_waits::fetch(self.gateway.client()).await?;
+        let wait = pid.as_i64().and_then(|pid| waits.remove(&u32::try_from(pid).ok()?)).unwrap_or_default();
+        let list = format!("{{{}}}", Vec::from_iter(wait.blockers.iter().map(u32::to_string)).join(","));
+        let array = PgType::Int4.array().ok_or_else(|| SqlError::internal("integer has no array type"))?;
+        catalog::types::text::parse(&list.into(), array.plain(), &self.settings.format)
+    }
+
+    /// Returns the duration of a `pg_sleep` function, whose argument is seconds, an interval, or an end time.
+    fn wait_of(&self, arguments: &[Datum]) -> Duration {
+        let micros = match &arguments[0] {
+            Datum::Float8(seconds) => {
+                let wait = Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(MAX_WAIT);
+                return wait.min(MAX_WAIT);
+            }
+            Datum::TimestampTz(until) => until.saturating_sub(self.gateway.now_us() as i64),
+            Datum::Other(bytes) => {
+                // An interval's binary form: microseconds, days, months.
+                let number = |at: std::ops::Range<usize>| {
+                    bytes.get(at).map_or(0, |bytes| bytes.iter().fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte)))
+                };
+                let days = i64::from(number(8..12) as i32) + 30 * i64::from(number(12..16) as i32);
+                (number(0..8) as i64).saturating_add(days.saturating_mul(MICROS_A_DAY))
+            }
+            _ => 0,
+        };
+        Duration::from_micros(u64::try_from(micros).unwrap_or(0)).min(MAX_WAIT)
+    }
+}
+
+/// The operation and mode of an advisory lock function.
+#[derive(Clone, Copy)]
+struct AdvisoryCall {
+    kind: Kind,
+    shared: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Kind {
+    /// A `pg_advisory_lock*` or `pg_advisory_xact_lock*` function: waits for the lock, and returns void.
+    Lock(Scope),
+    /// A `pg_try_advisory_*` function: does not wait, and returns whether it got the lock.
+    Try(Scope),
+    /// `pg_advisory_unlock` or its shared form: releases the lock, and returns whether it was held.
+    Unlock,
+    /// `pg_advisory_unlock_all`: releases all session-level locks, and returns void.
+    UnlockAll,
+}
+
+impl AdvisoryCall {
+    fn named(name: &str) -> Option<Self> {
+        use Kind::{Lock, Try, Unlock, UnlockAll};
+        let shared = name.ends_with("_shared");
+        let kind = match name.strip_suffix("_shared").unwrap_or(name) {
+            "pg_advisory_lock" => Lock(Scope::Session),
+            "pg_advisory_xact_lock" => Lock(Scope::Transaction),
+            "pg_try_advisory_lock" => Try(Scope::Session),
+            "pg_try_advisory_xact_lock" => Try(Scope::Transaction),
+            "pg_advisory_unlock" => Unlock,
+            "pg_advisory_unlock_all" => UnlockAll,
+            _ => return None,
+        };
+        Some(AdvisoryCall { kind, shared })
+    }
+
+    async fn run(self, backend: &Backend, arguments: &[Datum]) -> SqlResult<Datum> {
+        let numbers: Vec<i64> = arguments.iter().filter_map(Datum::as_i64).collect();
+        let name = match numbers.as_slice() {
+            [first, second] => Name::Two(*first as i32, *second as i32),
+            [one] => Name::One(*one),
+            _ => Name::One(0),
+        };
+        let (locks, shared) = (&backend.advisory, self.shared);
+        match self.kind {
+            Kind::Lock(scope) => {
+                locks.take(AdvisoryRequest { name, shared, scope, wait: true, label: backend.label() }).await?;
+                Ok(void())
+            }
+            Kind::Try(scope) => {
+                let got =
+                    locks.take(AdvisoryRequest { name, shared, scope, wait: false, label: backend.label() }).await?;
+                Ok(Datum::Bool(got))
+            }
+            Kind::Unlock => {
+                let unlocked = locks.unlock(name, shared).await;
+                if !unlocked {
+                    let mode = if shared { "ShareLock" } else { "ExclusiveLock" };
+                    let message = format!("you don't own a lock of type {mode}");
+                    backend.notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+                }
+                Ok(Datum::Bool(unlocked))
+            }
+            Kind::UnlockAll => {
+                locks.unlock_all().await;
+                Ok(void())
+            }
+        }
+    }
+}

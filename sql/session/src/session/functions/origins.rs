@@ -1,0 +1,201 @@
+//! The SQL functions of replication origins (PostgreSQL manual, 9.27.6).
+
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    role::acl,
+    types::Datum,
+};
+use kv::Txn;
+use replication::{
+    Lsn,
+    subscription::origin::{self, Holder, Origin, Progress},
+};
+
+use crate::session::Session;
+
+/// The functions' names after `pg_replication_origin_`, in the order of their oids from [`FIRST_OID`].
+const FUNCTIONS: [&str; 11] = [
+    "create",
+    "drop",
+    "oid",
+    "session_setup",
+    "session_reset",
+    "session_is_setup",
+    "session_progress",
+    "xact_setup",
+    "xact_reset",
+    "advance",
+    "progress",
+];
+const FIRST_OID: u32 = 6003;
+/// The `pg_proc.oid` of `pg_show_replication_origin_status`.
+const SHOW_STATUS: u32 = 6014;
+
+/// The replication origin that a session holds.
+pub(crate) struct SessionOrigin {
+    pub origin: Origin,
+    /// The remote position that the session's commits record.
+    pub lsn: Lsn,
+    /// Whether a commit records the position even if its transaction has written nothing.
+    pub is_eager: bool,
+}
+
+fn lsn_of(datum: Option<&Datum>) -> SqlResult<Lsn> {
+    let bytes = if let Some(Datum::Other(bytes)) = datum { bytes.first_chunk::<8>() } else { None };
+    bytes.map(|bytes| Lsn(u64::from_be_bytes(*bytes))).ok_or_else(|| SqlError::internal("an argument is no pg_lsn"))
+}
+
+fn lsn_datum(lsn: u64) -> Datum {
+    if lsn == 0 { Datum::Null } else { Datum::Other(lsn.to_be_bytes().to_vec().into()) }
+}
+
+fn misplaced(message: &str) -> SqlError {
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
+
+impl Session {
+    /// Identifies this session as the holder of an origin.
+    pub fn holder(&self) -> Holder {
+        let store = self.gateway.client().local_store().unwrap_or_default().0;
+        Holder { gateway: self.gateway.id(), pid: self.backend.pid, store }
+    }
+
+    /// Sets the origin that the session holds as a subscription's worker. The caller takes and releases its record.
+    pub fn set_worker_origin(&mut self, origin: Option<Origin>) {
+        let origin = origin.map(|origin| Box::new(SessionOrigin { origin, lsn: Lsn::default(), is_eager: true }));
+        self.transaction.routines.origin = origin;
+    }
+
+    /// Commits the open transaction, and with it the origin's new position `lsn`, unless that is zero.
+    pub async fn commit_at_origin(&mut self, lsn: Lsn) -> SqlResult<()> {
+        self.transaction.routines.origin.iter_mut().for_each(|origin| origin.lsn = lsn);
+        let outcome = self.commit().await;
+        self.transaction.routines.origin.iter_mut().for_each(|origin| origin.lsn = Lsn::default());
+        outcome
+    }
+
+    /// Fails with 42501 unless the user may call the built-in function with this oid.
+    pub(crate) fn check_execute(&self, function: u32) -> SqlResult<()> {
+        let catalog = self.snapshot();
+        catalog.securable(function).map_or(Ok(()), |found| catalog.check(&found, acl::EXECUTE))
+    }
+
+    /// Fails with 42501 unless the user may call `pg_show_replication_origin_status`, which its view needs too.
+    pub(crate) fn check_origin_status_privilege(&self) -> SqlResult<()> {
+        self.check_execute(SHOW_STATUS)
+    }
+
+    /// Returns the transaction in which `pg_show_replication_origin_status` reads. Fails with 42501.
+    pub(crate) async fn origin_status_reader(&mut self) -> SqlResult<Txn> {
+        self.check_origin_status_privilege()?;
+        self.txn().await
+    }
+
+    /// Evaluates the function `pg_replication_origin_<what>`, none of whose arguments is NULL.
+    pub(crate) async fn origin_function(&mut self, what: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+        let oid = (FIRST_OID..).zip(FUNCTIONS).find(|(_, name)| *name == what).map(|(oid, _)| oid);
+        self.check_execute(
+            oid.ok_or_else(|| SqlError::unsupported(format!("the function pg_replication_origin_{what}")))?,
+        )?;
+        let name = if let Some(Datum::Text(name)) = arguments.first() { name.as_str() } else { "" };
+        let (client, holder) = (self.gateway.client().clone(), self.holder());
+        match what {
+            "create" => return self.create_origin(name).await,
+            "drop" => self.drop_origin(name).await?,
+            "oid" => {
+                let found = origin::find(&self.txn().await?.at_fresh_snapshot(), name).await?;
+                return Ok(found.map_or(Datum::Null, |origin| Datum::Oid(origin.id)));
+            }
+            "session_setup" if arguments.get(1).and_then(Datum::as_i64).is_some_and(|pid| pid != 0) => {
+                return Err(SqlError::unsupported("a replication origin that two sessions share"));
+            }
+            "session_setup" => self.set_up_origin(name).await?,
+            "session_reset" => {
+                let origin = self.session_origin()?.origin.clone();
+                self.transaction.routines.origin = None;
+                origin.release(&client, holder).await?;
+            }
+            "session_is_setup" => return Ok(Datum::Bool(self.transaction.routines.origin.is_some())),
+            "session_progress" => {
+                let origin = self.session_origin()?.origin.clone();
+                return Ok(lsn_datum(origin.newest_progress(&client).await?.remote_lsn));
+            }
+            "xact_setup" => self.session_origin()?.lsn = lsn_of(arguments.first())?,
+            "xact_reset" => self.transaction.routines.origin.iter_mut().for_each(|own| own.lsn = Lsn::default()),
+            "advance" => {
+                let (origin, lsn) = (self.origin(name).await?, lsn_of(arguments.get(1))?);
+                let former = origin.former_holder(&client).await?;
+                let timeline_start = client.timeline_start().await?.0;
+                let set = |progress: &mut Progress| {
+                    (progress.remote_lsn, progress.holder, progress.timeline_start) = (lsn.0, None, timeline_start);
+                };
+                origin.change(&client, former, set).await?;
+            }
+            _ => return Ok(lsn_datum(self.origin(name).await?.newest_progress(&client).await?.remote_lsn)),
+        }
+        Ok(Datum::text(""))
+    }
+
+    /// Looks up an origin. Fails with 42704 if there is none.
+    async fn origin(&mut self, name: &str) -> SqlResult<Origin> {
+        let found = origin::find(&self.txn().await?.at_fresh_snapshot(), name).await?;
+        found.ok_or_else(|| {
+            SqlError::new(SqlState::UNDEFINED_OBJECT, format!("replication origin \"{name}\" does not exist"))
+        })
+    }
+
+    fn session_origin(&mut self) -> SqlResult<&mut SessionOrigin> {
+        self.transaction.routines.origin.as_deref_mut().ok_or_else(|| misplaced("no replication origin is configured"))
+    }
+
+    async fn create_origin(&mut self, name: &str) -> SqlResult<Datum> {
+        if name.starts_with("pg_") {
+            let message = format!("replication origin name \"{name}\" is reserved");
+            return Err(SqlError::new(SqlState::RESERVED_NAME, message)
+                .with_detail("Origin names starting with \"pg_\" are reserved."));
+        }
+        self.admit_write("pg_replication_origin_create()", false)?;
+        self.gateway.check_cluster_version(&[proto::version::Feature::LogicalReplication]).await?;
+        Ok(Datum::Oid(origin::create(&self.txn().await?, name).await?.id))
+    }
+
+    async fn drop_origin(&mut self, name: &str) -> SqlResult<()> {
+        self.admit_write("pg_replication_origin_drop()", false)?;
+        let (origin, client) = (self.origin(name).await?, self.gateway.client().clone());
+        if let Some(holder) = origin.newest_progress(&client).await?.holder
+            && holder.is_alive(&client).await?
+        {
+            let message =
+                format!("could not drop replication origin with ID {}, in use by PID {}", origin.id, holder.pid);
+            return Err(SqlError::new(SqlState::OBJECT_IN_USE, message));
+        }
+        origin::remove(&self.txn().await?, name).await
+    }
+
+    async fn set_up_origin(&mut self, name: &str) -> SqlResult<()> {
+        let (origin, client, holder) = (self.origin(name).await?, self.gateway.client().clone(), self.holder());
+        if self.transaction.routines.origin.is_some() {
+            return Err(misplaced("cannot setup replication origin when one is already setup"));
+        }
+        origin.check_timeline(&client).await?;
+        let former = origin.former_holder(&client).await?;
+        origin.change(&client, former, |progress| progress.holder = Some(holder)).await?;
+        self.transaction.routines.origin =
+            Some(Box::new(SessionOrigin { origin, lsn: Lsn::default(), is_eager: false }));
+        Ok(())
+    }
+
+    /// Makes the open transaction record the position of the session's origin, if it has written something or has an
+    /// id. Fails with 55006 if another session has taken the origin.
+    pub(crate) async fn advance_origin(&mut self) -> SqlResult<()> {
+        let Some(own) = &self.transaction.routines.origin else { return Ok(()) };
+        let (origin, lsn, is_eager, holder) = (own.origin.clone(), own.lsn, own.is_eager, self.holder());
+        let has_id = self.backend.xid() != 0 && !self.is_past();
+        let open = self.open(false)?;
+        let has_written = open.txn.as_ref().is_some_and(|txn| txn.write_count() > 0 || txn.has_spilled());
+        if !(is_eager || has_id || has_written || open.pending.is_some()) {
+            return Ok(());
+        }
+        origin.advance(&self.txn().await?, holder, lsn).await
+    }
+}

@@ -1,0 +1,69 @@
+//! The built-in functions that return records about objects, publications and the running DDL command.
+
+use catalog::{
+    Address,
+    error::{SqlError, SqlResult},
+    large_object,
+};
+use pg::{Rows, Value};
+use system::{
+    object_address::{self, PG_LARGEOBJECT},
+    objects::pg_publication,
+};
+
+use crate::session::host::SessionHost;
+
+impl SessionHost<'_> {
+    /// Returns the fields of the records that the function `name` returns.
+    pub(crate) fn records(&self, name: &str, arguments: &[Value]) -> SqlResult<Rows> {
+        if pg::SLOT_FUNCTIONS.iter().any(|(_, function, _)| *function == name) {
+            crate::session::host::nested_reads::note_observation();
+            self.session.borrow_mut().note_lasting_effect();
+            return self.guard.block_on(Box::pin(self.session.borrow_mut().slot_records(name, arguments)))?;
+        }
+        let catalog = self.described_catalog();
+        let identity = || {
+            let address = object_address::address_in(arguments);
+            let (kind, found) = object_address::identify(&catalog, address)?;
+            SqlResult::Ok((kind, if self.is_missing_large_object(address)? { None } else { found }))
+        };
+        match name {
+            "pg_identify_object" => Ok(vec![object_address::identity_values(identity()?)]),
+            "pg_identify_object_as_address" => Ok(vec![object_address::name_values(identity()?)]),
+            "pg_get_object_address" => {
+                let address = object_address::resolve(&catalog, &object_address::reference_in(arguments)?)?;
+                match self.is_missing_large_object(address)? {
+                    true => Err(large_object::missing(address.oid)),
+                    false => Ok(vec![object_address::address_values(address).to_vec()]),
+                }
+            }
+            "pg_get_publication_tables" => {
+                pg_publication::tables_of(&catalog, arguments.first().and_then(Value::as_str).unwrap_or_default())
+            }
+            "pg_show_replication_origin_status" => {
+                let txn = self.guard.block_on(Box::pin(self.session.borrow_mut().origin_status_reader()))??;
+                Ok(self.guard.block_on(Box::pin(system::cluster::subscriptions::origin_status(&txn)))??.into_rows())
+            }
+            "pg_control_system" => Ok(self.session.borrow().control_system()),
+            "pg_control_checkpoint" => {
+                crate::session::host::nested_reads::note_observation();
+                self.guard.block_on(Box::pin(self.session.borrow_mut().control_checkpoint()))?
+            }
+            "pg_event_trigger_ddl_commands" => self.session.borrow().executed_commands(name),
+            "pg_event_trigger_dropped_objects" => self.session.borrow().dropped_objects(name),
+            _ if name.starts_with("pg_logical_slot_") => {
+                self.session.borrow_mut().note_lasting_effect();
+                self.slot_changes(name, arguments)
+            }
+            _ => Err(SqlError::unsupported(format!("the function {name}"))),
+        }
+    }
+
+    fn is_missing_large_object(&self, address: Address) -> SqlResult<bool> {
+        if address.class != PG_LARGEOBJECT {
+            return Ok(false);
+        }
+        let objects = self.guard.block_on(self.session.borrow_mut().large_objects())??;
+        Ok(self.guard.block_on(objects.metadata(address.oid))??.is_none())
+    }
+}

@@ -1,0 +1,120 @@
+//! `pg_table_size` and related functions (manual, 9.27.7). They return the bytes of one replica, as the stores report
+//! them, in whole pages.
+
+use catalog::{
+    CatalogSnapshot, Table,
+    access::Securable,
+    error::{SqlError, SqlResult, SqlState},
+    oids,
+    role::{READ_ALL_STATS, acl},
+    types::Datum,
+};
+use futures::{StreamExt, TryStreamExt, stream};
+use proto::{
+    KeyRange,
+    keyspace::{SQL_KEYSPACE, index_range},
+};
+use system::reader::PAGE_BYTES;
+
+use crate::session::Session;
+
+/// Maximum number of key ranges whose size is requested from the stores at the same time.
+const MAX_PARALLEL: usize = 8;
+/// The oids and names of the built-in tablespaces. All tables count as stored in `pg_default`.
+const TABLESPACES: [(u32, &str); 2] = [(1663, "pg_default"), (1664, "pg_global")];
+
+impl Session {
+    /// Evaluates the size function `function`. Returns NULL for an unknown oid.
+    pub(crate) async fn size(&mut self, function: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+        let ranges = match function {
+            "pg_database_size" => self.database_ranges(&arguments[0])?,
+            "pg_tablespace_size" => self.tablespace_ranges(&arguments[0])?,
+            _ => relation_ranges(&self.snapshot(), function, arguments)?,
+        };
+        let Some(ranges) = ranges else { return Ok(Datum::Null) };
+        let client = self.gateway.client();
+        let sizes = Vec::from_iter(ranges.into_iter().map(|range| client.size(range)));
+        let sizes: Vec<u64> = stream::iter(sizes).buffered(MAX_PARALLEL).try_collect().await?;
+        // Tools divide a size by `block_size`, and do not copy a table of zero pages.
+        Ok(Datum::Int8(sizes.iter().map(|bytes| bytes.next_multiple_of(PAGE_BYTES)).sum::<u64>() as i64))
+    }
+
+    fn database_ranges(&self, said: &Datum) -> SqlResult<Option<Vec<KeyRange>>> {
+        let catalog = self.snapshot();
+        let Some(database) = catalog.databases().find(|known| means(said, oids::database(known.id), &known.name))
+        else {
+            return unknown(said, "database", SqlState::INVALID_CATALOG_NAME);
+        };
+        if !catalog.acts_as(catalog.user(), READ_ALL_STATS) {
+            catalog.check(&Securable::database(&database), acl::CONNECT)?;
+        }
+        Ok(Some(self.catalog.of(database.id).tables().flat_map(rows_and_indexes).collect()))
+    }
+
+    fn tablespace_ranges(&self, said: &Datum) -> SqlResult<Option<Vec<KeyRange>>> {
+        match TABLESPACES.iter().position(|(oid, name)| means(said, *oid, name)) {
+            Some(0) => Ok(Some(self.catalog.current().tables().flat_map(rows_and_indexes).collect())),
+            Some(_) => Ok(Some(Vec::new())),
+            None => unknown(said, "tablespace", SqlState::UNDEFINED_OBJECT),
+        }
+    }
+}
+
+fn means(said: &Datum, oid: u32, name: &str) -> bool {
+    match said {
+        Datum::Text(text) => text.as_str() == name,
+        number => number.as_i64() == Some(oid.into()),
+    }
+}
+
+/// Handles an unknown object in a size function such as `pg_database_size`. Fails if it was given by name, and returns
+/// `None` if it was given by oid.
+fn unknown(said: &Datum, kind: &str, state: SqlState) -> SqlResult<Option<Vec<KeyRange>>> {
+    match said {
+        Datum::Text(name) => Err(SqlError::new(state, format!("{kind} \"{}\" does not exist", name.as_str()))),
+        _ => Ok(None),
+    }
+}
+
+fn rows_and_indexes(table: &Table) -> Vec<KeyRange> {
+    let indexes = table.stored_indexes().map(|(id, _)| index_range(SQL_KEYSPACE, table.storage_id, id));
+    indexes.chain([table.rows()]).collect()
+}
+
+fn relation_ranges(catalog: &CatalogSnapshot, function: &str, arguments: &[Datum]) -> SqlResult<Option<Vec<KeyRange>>> {
+    let oid = arguments[0].as_i64().unwrap_or(0) as u32;
+    let fork = if let Some(Datum::Text(fork)) = arguments.get(1) { fork.as_str() } else { "main" };
+    if !["main", "fsm", "vm", "init"].contains(&fork) {
+        let error = SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid fork name");
+        return Err(error.with_hint("Valid fork names are \"main\", \"fsm\", \"vm\", and \"init\"."));
+    }
+    let entries = |table: &Table, index: u32| index_range(SQL_KEYSPACE, table.storage_id, index);
+    let of_index = |table: &Table| {
+        let mut ids =
+            table.indexes.iter().map(|index| index.id).chain(table.expression_indexes.iter().map(|index| index.id));
+        ids.find(|id| oids::of(*id) == oid).map(|id| entries(table, id))
+    };
+    let (own, indexes) = match catalog.tables().find(|table| oids::of(table.id) == oid) {
+        Some(table) => (vec![table.rows()], table.stored_indexes().map(|(id, _)| entries(table, id)).collect()),
+        None => (Vec::from_iter(catalog.tables().find_map(of_index)), Vec::new()),
+    };
+    if own.is_empty() && !has_no_keys(catalog, oid) {
+        return Ok(None);
+    }
+    Ok(Some(match function {
+        _ if fork != "main" => Vec::new(),
+        "pg_indexes_size" => indexes,
+        "pg_total_relation_size" => [own, indexes].concat(),
+        _ => own,
+    }))
+}
+
+/// Returns whether the oid is a relation without stored keys of its own: a view, a sequence, a system relation, a
+/// TOAST table, or a primary key index (which is the table itself).
+fn has_no_keys(catalog: &CatalogSnapshot, oid: u32) -> bool {
+    pg::relations::all().iter().any(|known| known.oid == oid)
+        || system::table_of_internal_relation(catalog, oid).is_some()
+        || catalog.tables().any(|table| table.primary_key.is_some() && oids::primary_index(table) == oid)
+        || catalog.sequences().any(|sequence| oids::of(sequence.id) == oid)
+        || catalog.objects().any(|object| oids::view(object.id) == oid)
+}

@@ -1,0 +1,163 @@
+//! Transaction ids and snapshots for SQL functions such as `pg_current_xact_id()` (manual, 9.26.8).
+//!
+//! A transaction gets its id when it asks for it, or changes the schema in a block. The id is a new PD timestamp,
+//! so ids grow in real time on all nodes. The start timestamp is not used, because it may have been prefetched before
+//! the transaction began.
+
+use std::time::Duration;
+
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    types::{Datum, FormatSettings, PgType, Text, opaque},
+};
+use gateway::{
+    Gateway,
+    backend::{Backend, XidSnapshot},
+};
+
+use crate::session::Session;
+
+/// The oid of the type `pg_snapshot`.
+pub(crate) const PG_SNAPSHOT: u32 = 5038;
+/// The oid of the type `txid_snapshot`.
+pub(crate) const TXID_SNAPSHOT: u32 = 2970;
+
+/// The placeholder that other sessions see while a transaction is still fetching its id from PD.
+const PENDING_XID: u64 = u64::MAX;
+/// The pause before `pg_current_snapshot()` polls again, if some transaction is still fetching its id from PD.
+const PENDING_PAUSE: Duration = Duration::from_millis(1);
+/// The number of ended transactions whose outcome a node remembers, for `pg_xact_status`.
+const MAX_OUTCOMES: usize = 16_384;
+
+/// Returns whether a number can be a transaction id. In PostgreSQL its low 32 bits are never all zero.
+fn is_valid_xid(number: u64) -> bool {
+    number as u32 != 0
+}
+
+/// Publishes the transaction id `xid` to other sessions when dropped. This clears the "pending" placeholder even if the
+/// request to PD for the id is cancelled.
+struct XidAssignment<'a> {
+    backend: &'a Backend,
+    xid: u64,
+}
+
+impl Drop for XidAssignment<'_> {
+    fn drop(&mut self) {
+        self.backend.set_xid(self.xid);
+    }
+}
+
+impl Session {
+    /// Returns the id of the open transaction, and assigns it at the first call.
+    pub(crate) async fn xid(&mut self) -> SqlResult<u64> {
+        self.txn().await?;
+        self.assign_xid().await
+    }
+
+    /// Like [`Self::xid`], for a transaction that has begun. Does not take its snapshot.
+    pub(crate) async fn assign_xid(&mut self) -> SqlResult<u64> {
+        let known = self.backend.xid();
+        if known != 0 && known != PENDING_XID {
+            return Ok(known);
+        }
+        let mut assignment = XidAssignment { backend: &self.backend, xid: 0 };
+        assignment.backend.set_xid(PENDING_XID);
+        let mut xid = 0;
+        while !is_valid_xid(xid) {
+            xid = self.gateway.config().pd.timestamp().await?.0;
+        }
+        assignment.xid = xid;
+        Ok(assignment.xid)
+    }
+
+    /// Returns `xmin:xmax:xip_list` as a value of the type `type_oid`. It lists the transactions of all nodes.
+    pub(crate) async fn xid_snapshot(&mut self, type_oid: u32) -> SqlResult<Datum> {
+        self.txn().await?;
+        let text = match (self.open(false)?.fixed_snapshot(), self.backend.xid_snapshot()) {
+            (None, _) => {
+                // An id that the running statement has assigned is newer than the statement's snapshot.
+                let xmax = match self.backend.new_xid().filter(|_| !pg::is_in_user_function()) {
+                    Some(own) => own,
+                    None => self.gateway.config().pd.timestamp().await?.0,
+                };
+                self.snapshot_text(xmax).await?
+            }
+            (Some(_), XidSnapshot::Known(text)) => text,
+            (Some(snapshot), XidSnapshot::FirstStatement) => {
+                let text = self.snapshot_text(snapshot.0).await?;
+                self.backend.keep_xid_snapshot(text.clone());
+                text
+            }
+            // An earlier statement took the snapshot. Which transactions were running then is not recorded, so
+            // `pg_current_snapshot()` cannot be computed any more.
+            (Some(_), XidSnapshot::Missed) => {
+                let feature = "a first pg_current_snapshot() after the statement that took the transaction's snapshot";
+                return Err(SqlError::unsupported(feature).with_hint("Call it in the transaction's first query."));
+            }
+        };
+        let of = PgType::from_oid(type_oid).ok_or_else(|| SqlError::internal("a snapshot has no type"))?;
+        opaque::parse(&Text::from(text), of.plain(), &FormatSettings::default())
+    }
+
+    /// Implements `pg_xact_status`. Fails with 22023 for a future id. Fails with 0A000 for an ended transaction unless
+    /// this node remembers it, because outcomes are not stored.
+    pub(crate) async fn xid_status(&mut self, xid: &Datum) -> SqlResult<Datum> {
+        let xid = match xid {
+            Datum::Other(bytes) => bytes[..].try_into().map(u64::from_be_bytes).unwrap_or_default(),
+            other => other.as_i64().unwrap_or_default().cast_unsigned(),
+        };
+        // FlareDB assigns no ids of 32 bits. In PostgreSQL, 1 and 2 stand for the rows that every transaction sees.
+        if let Ok(small) = u32::try_from(xid) {
+            return Ok(if matches!(small, 1 | 2) { Datum::text("committed") } else { Datum::Null });
+        }
+        if running_xids(&self.gateway).await?.contains(&xid) {
+            return Ok(Datum::text("in progress"));
+        }
+        let outcome = self.gateway.backends().outcomes.lock().iter().rfind(|(own, _)| *own == xid).copied();
+        if let Some((_, committed)) = outcome {
+            return Ok(Datum::text(if committed { "committed" } else { "aborted" }));
+        }
+        Err(match xid >= self.gateway.config().pd.timestamp().await?.0 {
+            true => SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("transaction ID {xid} is in the future")),
+            false => SqlError::unsupported("the status of a transaction that has ended long ago or on another node"),
+        })
+    }
+
+    /// Remembers how the transaction with this id has ended.
+    pub(crate) fn record_outcome(&self, xid: u64, committed: bool) {
+        let mut outcomes = self.gateway.backends().outcomes.lock();
+        if outcomes.len() == MAX_OUTCOMES {
+            outcomes.pop_front();
+        }
+        outcomes.push_back((xid, committed));
+    }
+
+    /// Formats a snapshot as `xmin:xmax:xip_list`. The list has the other running transactions whose id is below
+    /// `xmax`.
+    async fn snapshot_text(&mut self, xmax: u64) -> SqlResult<String> {
+        // No transaction has an invalid id, so the next number means the same bound.
+        let xmax = xmax + u64::from(!is_valid_xid(xmax));
+        let mut running = running_xids(&self.gateway).await?;
+        running.retain(|xid| (1..xmax).contains(xid));
+        running.sort_unstable();
+        let xmin = running.first().copied().unwrap_or(xmax);
+        let own = self.backend.xid();
+        let others = Vec::from_iter(running.iter().filter(|xid| **xid != own).map(u64::to_string));
+        Ok(format!("{xmin}:{xmax}:{}", others.join(",")))
+    }
+}
+
+/// Asks all nodes for the transaction id of each session. A session without one reports 0.
+async fn running_xids(gateway: &Gateway) -> SqlResult<Vec<u64>> {
+    loop {
+        let gateways = gateway.client().gateways().await?;
+        let sessions = gateways.iter().flat_map(|(_, gateway)| &gateway.sessions);
+        let xids = Vec::from_iter(sessions.map(|session| session.xid));
+        // Poll again while any transaction is still fetching its id from PD. That id may be below the snapshot's
+        // `xmax`, and must then be listed as running.
+        if !xids.contains(&PENDING_XID) {
+            return Ok(xids);
+        }
+        gateway.config().clock.sleep(PENDING_PAUSE).await;
+    }
+}

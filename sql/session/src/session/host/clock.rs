@@ -1,0 +1,45 @@
+//! The clock behind `statement_timestamp()` and `clock_timestamp()`. Unlike `now()`, they advance within a transaction
+//! (PostgreSQL manual, 9.9.5).
+
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
+};
+
+use catalog::types::values::to_epoch;
+
+/// The wall clock for `clock_timestamp()`, and the running statement's start time for `statement_timestamp()`.
+pub(crate) struct StatementClock {
+    wall: Arc<dyn kv::Clock>,
+    statement_start: AtomicI64,
+}
+
+impl StatementClock {
+    pub(crate) fn new(wall: Arc<dyn kv::Clock>) -> Self {
+        StatementClock { wall, statement_start: AtomicI64::new(i64::MIN) }
+    }
+}
+
+impl fmt::Debug for StatementClock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("StatementClock")
+    }
+}
+
+impl pg::session_snapshot::SessionClock for StatementClock {
+    fn now(&self) -> i64 {
+        super::nested_reads::note_observation();
+        to_epoch(self.wall.wall_us() as i64)
+    }
+
+    fn statement_start(&self) -> i64 {
+        self.statement_start.load(Ordering::Relaxed)
+    }
+
+    fn start_statement(&self) {
+        self.statement_start.store(self.now(), Ordering::Relaxed);
+    }
+}

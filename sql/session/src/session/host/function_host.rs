@@ -1,0 +1,237 @@
+//! The services that a session provides to running functions: user and settings, sequences, notices, and
+//! session-dependent built-ins.
+
+use std::{
+    cell::{Cell, RefCell},
+    sync::Arc,
+};
+
+use catalog::{
+    CatalogSnapshot, Sequence,
+    access::SequenceUse,
+    error::{Severity, SqlError, SqlResult, outside},
+    table_locks::Mode,
+    types::{Datum, FormatSettings, PgType, values},
+};
+use pg::{CallScope, Value, authority::Authority, host::StatementHost, session_snapshot::ValueSettings};
+use system::functions;
+
+use super::{SessionHost, nested_reads::note_observation};
+use crate::session::Session;
+
+/// The state that a `SessionHost` keeps across the function calls of a statement.
+#[derive(Default)]
+pub struct HostState {
+    /// The cached catalog snapshot that running functions use. It is refreshed only after a function calls back into
+    /// the session (for example to run a statement), not when other sessions change the schema.
+    catalog: RefCell<Option<Arc<CatalogSnapshot>>>,
+    /// Whether a function has called back into the session, for example to run a statement. If so, the settings
+    /// captured at the start of the outer statement may be out of date.
+    has_requested: Cell<bool>,
+}
+
+impl SessionHost<'_> {
+    /// Returns the catalog that running functions see. It is refreshed only when a function calls back into the
+    /// session, for example to run a statement.
+    pub(crate) fn function_catalog(&self) -> Arc<CatalogSnapshot> {
+        Arc::clone(self.calls.catalog.borrow_mut().get_or_insert_with(|| self.session.borrow().snapshot()))
+    }
+
+    /// Returns the catalog that built-in functions describe ([`Session::described_catalog`]).
+    pub(crate) fn described_catalog(&self) -> Arc<CatalogSnapshot> {
+        let catalog = self.function_catalog();
+        match self.session.try_borrow() {
+            Ok(session) => session.described_catalog(catalog),
+            Err(_) => catalog,
+        }
+    }
+
+    /// Runs `work`, which may change the session, on behalf of a function. Details that the user may not see are
+    /// removed from the error, because the function can catch and read it.
+    pub(crate) fn request<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
+        note_observation();
+        let result = self.read_request(work);
+        note_observation();
+        result
+    }
+
+    /// Like [`Self::request`], for work that only reads tables, so that it can share its snapshot with other reads.
+    pub(crate) fn read_request<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
+        let result = work(&mut self.session.borrow_mut());
+        self.calls.catalog.take();
+        self.calls.has_requested.set(true);
+        result.map_err(|error| {
+            self.session.borrow().count_error(&error);
+            outside(self.function_catalog().redacted(error))
+        })
+    }
+
+    fn usable_sequence(&self, schema: &str, name: &str, used: SequenceUse<'_>) -> pg::Result<Sequence> {
+        note_observation();
+        let catalog = self.function_catalog();
+        let sequence = catalog.resolve_sequence(Some(schema), name).map_err(outside)?;
+        catalog.check_sequence(sequence, used).map_err(outside)?;
+        Ok(Sequence::clone(sequence))
+    }
+}
+
+fn severity_of(notice: &pg::Error) -> Severity {
+    match notice.level() {
+        Some(pg::Level::Debug) => Severity::Debug,
+        Some(pg::Level::Log) => Severity::Log,
+        Some(pg::Level::Info) => Severity::Info,
+        Some(pg::Level::Notice) => Severity::Notice,
+        None if notice.is_notice() || notice.state() == pg::SqlState::SUCCESSFUL_COMPLETION => Severity::Notice,
+        Some(pg::Level::Warning) | None => Severity::Warning,
+    }
+}
+
+impl pg::Host for SessionHost<'_> {
+    fn statements(&self) -> Option<&dyn StatementHost> {
+        Some(self)
+    }
+
+    fn authority(&self) -> Option<Arc<dyn Authority>> {
+        Some(self.described_catalog())
+    }
+
+    fn transaction_start(&self) -> Option<i64> {
+        (self.scope.may_commit && self.calls.has_requested.get())
+            .then(|| self.session.borrow().shared_facts().transaction_start)
+    }
+
+    fn note_random_use(&self) {
+        if let Ok(mut session) = self.session.try_borrow_mut()
+            && session.transaction.routines.is_seeded
+        {
+            session.note_lasting_effect();
+        }
+    }
+
+    fn value_settings(&self) -> Option<ValueSettings> {
+        let session = self.calls.has_requested.get().then(|| self.session.borrow())?;
+        let format = &session.settings.format;
+        let FormatSettings { date_format, interval_style, extra_float_digits, bytea_escape, .. } = *format;
+        let (zone, extensions) = (format.time_zone.clone(), Arc::clone(&format.extensions));
+        Some(ValueSettings {
+            zone,
+            date_format,
+            interval_style,
+            extra_float_digits,
+            bytea_escape,
+            text_search: Arc::clone(&format.text_search),
+            extensions,
+        })
+    }
+
+    fn enter_function(&self, settings: &[String], definer: Option<u32>) -> pg::Result<()> {
+        let catalog = self.function_catalog();
+        let gone =
+            || pg::Error::new(pg::SqlState::UNDEFINED_FUNCTION, "a function was dropped while the statement ran");
+        let function = definer.map(|oid| catalog.securable(oid).ok_or_else(gone)).transpose()?;
+        let user = function.map(|function| catalog.protection(&function).owner);
+        self.request(|session| session.enter_frame(settings, user).map(drop))
+    }
+
+    fn leave_function(&self) -> pg::Result<()> {
+        self.request(|session| {
+            session.leave_frames(session.settings.frames().saturating_sub(1));
+            Ok(())
+        })
+    }
+
+    fn begin_tracked_call(&self, is_sql: bool) -> bool {
+        self.session.try_borrow_mut().is_ok_and(|mut session| session.begin_tracked_call(is_sql))
+    }
+
+    fn end_tracked_call(&self, function: Option<u32>) {
+        self.session.borrow_mut().end_tracked_call(function);
+    }
+
+    fn next_value(&self, schema: &str, sequence: &str) -> pg::Result<i64> {
+        let written =
+            self.scope.query.iter().flat_map(|query| &query.locks).filter(|(_, mode)| *mode == Mode::RowExclusive);
+        let sequence =
+            self.usable_sequence(schema, sequence, SequenceUse::Next(&Vec::from_iter(written.map(|(id, _)| *id))))?;
+        let mut session = self.session.borrow_mut();
+        // A call count of 0 disables the prefetching of sequence values. Use that outside of a query, because only the
+        // end of a query gives unused values back.
+        let draws = if self.scope.query.is_some() { session.transaction.nextval_calls } else { 0 };
+        session.transaction.nextval_calls += 1;
+        let value = self.guard.block_on(session.backend.sequences.next_of_many(&sequence, draws)).flatten();
+        value.inspect_err(|error| session.count_error(error)).map_err(outside)
+    }
+
+    fn current_value(&self, sequence: Option<(&str, &str)>) -> pg::Result<i64> {
+        let sequence = match sequence {
+            Some((schema, name)) => self.usable_sequence(schema, name, SequenceUse::Current)?,
+            None => {
+                let session = self.session.borrow();
+                let catalog = session.snapshot();
+                let last = session.backend.sequences.last(&catalog).map_err(outside)?;
+                catalog.check_sequence(&last, SequenceUse::Current).map_err(outside)?;
+                last
+            }
+        };
+        self.session.borrow().backend.sequences.current(&sequence).map_err(outside)
+    }
+
+    fn set_value(&self, schema: &str, sequence: &str, value: i64, called: bool) -> pg::Result<i64> {
+        self.session.borrow_mut().note_lasting_effect();
+        let (sequence, session) = (self.usable_sequence(schema, sequence, SequenceUse::Set)?, self.session.borrow());
+        let value = self.guard.block_on(session.backend.sequences.set(&sequence, value, called)).flatten();
+        value.inspect_err(|error| session.count_error(error)).map_err(outside)
+    }
+
+    fn interrupted(&self) -> pg::Result<()> {
+        self.guard.check(0).map_err(outside)
+    }
+
+    fn reserve(&self, bytes: usize) -> pg::Result<()> {
+        self.guard.check(bytes).map_err(outside)
+    }
+
+    fn notice(&self, notice: pg::Error) {
+        let severity = severity_of(&notice);
+        self.session.borrow().backend.notice(SqlError::from(notice).with_severity(severity));
+    }
+
+    fn check_notice(&self, notice: &pg::Error) -> pg::Result<()> {
+        let session = self.session.borrow();
+        let encoding = session.client_encoding();
+        if !encoding.converts() || !session.settings.shows(severity_of(notice)) {
+            return Ok(());
+        }
+        let texts = [Some(notice.message()), notice.detail(), notice.hint()];
+        texts.into_iter().flatten().try_for_each(|text| encoding.encode(text.as_bytes()).map(drop))
+    }
+
+    fn call_scope(&self) -> &CallScope {
+        self.scope.call
+    }
+
+    fn rows(&self, name: &str, arguments: &[Value]) -> pg::Result<pg::Rows> {
+        self.records(name, arguments).map_err(outside)
+    }
+
+    fn call(&self, name: &str, types: &[u32], arguments: &[Value], gives: u32) -> pg::Result<Value> {
+        if name == pg::CURRENT_OF {
+            return self.current_of(arguments).map_err(outside);
+        }
+        let datum = |(value, oid): (&Value, &u32)| match value {
+            Value::Text(text) => Ok(Datum::text(text.as_str())),
+            value => values::datum(value.clone(), PgType::from_oid(*oid).unwrap_or(PgType::Unknown).plain()),
+        };
+        let arguments: Vec<Datum> =
+            arguments.iter().zip(types).map(datum).collect::<Result<_, _>>().map_err(outside)?;
+        let value = match functions::call(name, &self.described_catalog(), &arguments) {
+            Some(value) => value.map_err(outside)?,
+            None => self.request(|session| self.guard.block_on(session.call(name, &arguments))?)?,
+        };
+        match PgType::from_oid(gives) {
+            Some(PgType::Void) if value.is_null() => Ok(Value::Null),
+            Some(PgType::Void) | None => Ok(Value::Text(String::new())),
+            Some(gives) => values::value(&value, gives.plain()).map_err(outside),
+        }
+    }
+}

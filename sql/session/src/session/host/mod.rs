@@ -1,0 +1,143 @@
+//! Gives the executor and running functions access to their session. Implements the executor's [`Backend`] trait.
+
+pub(super) mod clock;
+pub mod evaluator;
+mod function_host;
+mod nested;
+pub(super) mod nested_reads;
+pub(super) mod tables;
+mod write_host;
+
+use std::{cell::RefCell, pin::Pin, sync::Arc, time::Duration};
+
+use catalog::{error::SqlResult, system_table::SystemTable};
+use executor::{backend::Backend, plan_cache::CachedQuery};
+use gateway::cancel::StatementGuard;
+use pg::{AnalyzerCatalog, CallScope, Runtime};
+use planner::plan::{SystemRelation, SystemScan};
+use system::cluster::subscriptions;
+use table::reader::Reader;
+
+use self::nested_reads::{NestedReads, note_observation, only_reads};
+use super::Session;
+
+/// The interface through which a running statement and its functions access the session. A nested statement borrows the
+/// session from its parent's `SessionHost`, and creates a `SessionHost` of its own.
+pub struct SessionHost<'a> {
+    pub session: RefCell<&'a mut Session>,
+    pub guard: StatementGuard,
+    pub scope: HostScope<'a>,
+    pub calls: function_host::HostState,
+    pub inserts: write_host::NestedInserts,
+    pub reads: NestedReads,
+}
+
+/// The context in which expressions are evaluated. The default value means that no query is running.
+#[derive(Clone, Copy)]
+pub struct HostScope<'a> {
+    /// The running query.
+    pub query: Option<&'a CachedQuery>,
+    /// The running query's access to table rows, at its snapshot.
+    pub reader: Option<&'a Reader>,
+    /// The enclosing function and trigger calls.
+    pub call: &'a CallScope,
+    /// Whether COMMIT is allowed: the query is a CALL or DO outside of a transaction block.
+    pub may_commit: bool,
+}
+
+impl Default for HostScope<'_> {
+    fn default() -> Self {
+        HostScope { query: None, reader: None, call: CallScope::top_level(), may_commit: false }
+    }
+}
+
+impl Session {
+    /// Runs `work` with a runtime that evaluates expressions and calls functions in this session. `names` is the
+    /// catalog against which those expressions were analysed. Must be called on the session's dedicated thread.
+    pub fn with_runtime<T>(
+        &mut self,
+        names: &Arc<AnalyzerCatalog>,
+        scope: HostScope<'_>,
+        work: impl FnOnce(&SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
+    ) -> SqlResult<T> {
+        let (facts, guard, depth) = (self.shared_facts(), self.guard(), self.settings.frames());
+        let host = SessionHost {
+            session: RefCell::new(self),
+            guard,
+            scope,
+            calls: Default::default(),
+            inserts: Default::default(),
+            reads: Default::default(),
+        };
+        let result = work(&host, &Runtime::new(&facts, names, &host));
+        let result = match (result, host.verify_carried_keys()) {
+            // INSERTs in functions may postpone their uniqueness checks until here. A violation takes precedence over
+            // an error from `work`, because the INSERT ran first.
+            (result, Err(error)) if result.is_ok() || error.sqlstate == catalog::error::SqlState::UNIQUE_VIOLATION => {
+                Err(error)
+            }
+            (result, _) => result,
+        };
+        drop(host);
+        // A cancelled function does not undo its SET clauses and its SECURITY DEFINER user, so undo them here.
+        self.leave_frames(depth);
+        // An error loses its FATAL severity on its way through a function, so return the original termination error.
+        result.map_err(|error| self.backend.cancel.check_terminated().err().unwrap_or(error))
+    }
+}
+
+impl Backend for SessionHost<'_> {
+    fn block_on(&self, future: Pin<&mut (dyn Future<Output = ()> + '_)>) -> SqlResult<()> {
+        if !self.scope.query.is_some_and(only_reads) {
+            note_observation();
+        }
+        self.guard.block_on(future)
+    }
+
+    fn check_interrupts(&self) -> SqlResult<()> {
+        self.guard.check(0)
+    }
+
+    fn system_table(&self, scan: &SystemScan, txn: &kv::Txn) -> SqlResult<Arc<SystemTable>> {
+        note_observation();
+        let session = self.session.borrow();
+        if let SystemRelation::Table { name, .. } = &scan.relation
+            && let Some(rows) = session.own_table(name)?
+        {
+            return Ok(Arc::new(rows));
+        }
+        let (mut snapshot, facts) = (session.snapshot(), session.shared_facts());
+        // A sample of rows can be decoded only with the descriptor that fits the stored rows.
+        if !system::reader::reads_samples(scan) {
+            snapshot = session.described_catalog(snapshot);
+        }
+        let catalogs = |databases: Vec<catalog::Database>| {
+            let others = databases.into_iter().filter(|other| other.id != session.backend.database.id);
+            Vec::from_iter([Arc::clone(&snapshot)].into_iter().chain(others.map(|other| session.catalog.of(other.id))))
+        };
+        if let SystemRelation::Table { name, .. } = &scan.relation {
+            if name == "pg_shdepend" {
+                let databases = catalogs(snapshot.databases().collect());
+                return self.guard.block_on(Box::pin(system::reader::pg_shdepend(&databases, txn)))?;
+            }
+            if name == "pg_replication_origin_status" {
+                session.check_origin_status_privilege()?;
+            }
+            if subscriptions::NAMES.contains(&name.as_str()) {
+                let databases = catalogs(replication::subscription::databases(&session.catalog.current()));
+                return self.guard.block_on(Box::pin(subscriptions::rows(name, &databases, txn)))?.map(Arc::new);
+            }
+        }
+        let rows = system::reader::of_scan(scan, &snapshot, &facts, &session.backend.sequences, txn);
+        self.guard.block_on(Box::pin(rows))?
+    }
+
+    fn has_busy_neighbours(&self) -> bool {
+        let session = self.session.borrow();
+        session.gateway.is_busy_beside(&session.backend)
+    }
+
+    fn elapsed(&self) -> Duration {
+        self.guard.clock.now().0
+    }
+}

@@ -1,0 +1,423 @@
+//! The statements of functions (PostgreSQL's SPI): queries, cursors, schema changes, subtransactions, and COMMIT in a
+//! procedure.
+
+use std::{cell::Cell, sync::Arc};
+
+use catalog::{
+    CatalogSnapshot, analyzer_catalog,
+    error::{SqlError, SqlResult, SqlState, outside},
+};
+use executor::{
+    execution::Demand,
+    plan_cache::{CachedQuery, PlanCacheMode, ValidCatalog},
+};
+use gateway::thread;
+use pg::{
+    AnalyzerCatalog, CallScope, CursorMotion, Value,
+    host::{NestedStatement, RowBatch, RowSink, StatementHost, SuspendedQuery, ValueStore, invalid_termination},
+};
+use table::spill::{RecordCursor, RowStore};
+
+use super::{
+    SessionHost,
+    nested_reads::{note_observation, only_reads},
+};
+use crate::{
+    plan::StatementPlan,
+    session::{
+        Session,
+        query::{QueryOptions, RunningQuery},
+    },
+};
+
+/// Returns the savepoint name for a PL/pgSQL block with EXCEPTION. It contains a NUL, so no SQL statement can name it.
+fn block_name(position: usize) -> String {
+    format!("\0{position}")
+}
+
+/// What the session keeps for a statement of a function.
+struct NestedPlans {
+    query: Arc<CachedQuery>,
+    valid_for: ValidCatalog,
+    /// The plan of the portal that was last opened for the statement.
+    portal_plan: Cell<Option<Arc<StatementPlan>>>,
+}
+
+/// The values of a set-returning function, and the position of the next one to read.
+struct SpilledValues(RowStore, RecordCursor);
+
+impl ValueStore for SpilledValues {
+    fn push(&mut self, value: &Value) -> pg::Result<()> {
+        self.0.push([value]).map_err(outside)
+    }
+
+    fn pop(&mut self) -> pg::Result<Option<Value>> {
+        let mut row = Vec::new();
+        self.0.read(&mut self.1, &mut row).map(|_| row.pop()).map_err(outside)
+    }
+}
+
+impl SessionHost<'_> {
+    /// Returns the statement text that lock views show for this session.
+    fn shown_text(&self) -> Arc<str> {
+        self.scope
+            .query
+            .map_or_else(|| self.session.borrow().backend.current_query().into(), |query| Arc::clone(query.text()))
+    }
+
+    fn cached_query<'s>(&self, nested: &'s NestedStatement) -> pg::Result<&'s Arc<CachedQuery>> {
+        self.nested_plans(nested).map(|plans| &plans.query)
+    }
+
+    fn nested_plans<'s>(&self, nested: &'s NestedStatement) -> pg::Result<&'s NestedPlans> {
+        if nested.plans.get().is_none() {
+            let query = CachedQuery::new(nested.statement.clone(), self.shown_text(), &self.function_catalog())
+                .map_err(outside)?;
+            let plans = NestedPlans { query, valid_for: ValidCatalog::default(), portal_plan: Cell::default() };
+            nested.plans.get_or_init(|| Box::new(plans));
+        }
+        nested
+            .plans
+            .get()
+            .and_then(|plans| plans.downcast_ref())
+            .ok_or_else(|| pg::Error::internal("a statement has foreign plans"))
+    }
+
+    /// Returns the options for a query that a function runs. `scope` determines which snapshot the query reads.
+    fn nested_options(
+        &self,
+        session: &mut Session,
+        statement: &NestedStatement,
+        scope: &CallScope,
+    ) -> SqlResult<QueryOptions> {
+        let reader = self.nested_reader(session, self.cached_query(statement)?, scope)?;
+        let plan_cache_mode = statement.is_dynamic.then_some(PlanCacheMode::GenericByKeys);
+        Ok(QueryOptions { reader, scope: scope.of_statement(), plan_cache_mode, ..QueryOptions::default() })
+    }
+
+    /// Runs `work`, which locks, starts or continues `query`, on behalf of a function.
+    fn query_request<T>(&self, query: &CachedQuery, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
+        let observe = || (!only_reads(query)).then(note_observation);
+        observe();
+        let result = self.read_request(work);
+        observe();
+        result
+    }
+
+    /// Takes a cursor's next row if that is stored. No query runs for it, so it changes nothing else in the session.
+    fn next_stored_row(&self, name: &str, row: &mut Vec<Value>) -> pg::Result<bool> {
+        self.session.borrow_mut().note_portal_use(name);
+        self.session.borrow_mut().next_stored_row(name, row).map_err(outside)
+    }
+
+    /// Runs `work`, which moves the cursor `name`, on behalf of a function.
+    fn cursor_request<T>(&self, name: &str, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
+        let query = self.session.borrow().cursor_query(name).map_err(outside)?;
+        self.session.borrow_mut().note_portal_use(name);
+        self.query_request(&query, work)
+    }
+}
+
+impl StatementHost for SessionHost<'_> {
+    fn routine_names(&self, callers: &AnalyzerCatalog, texts: &[String]) -> pg::Result<Arc<AnalyzerCatalog>> {
+        analyzer_catalog::for_routines(callers, texts, &self.function_catalog(), &self.described_catalog())
+            .map_err(outside)
+    }
+
+    fn lock_dynamic(&self, text: &str) -> pg::Result<Vec<String>> {
+        self.request(|session| {
+            loop {
+                session.open(false)?;
+                let catalog = session.snapshot();
+                if thread::block_on(session.try_enter(&analyzer_catalog::table_locks(text, &catalog), &catalog, text))??
+                {
+                    return Ok(analyzer_catalog::needed_by(text, &catalog));
+                }
+            }
+        })
+    }
+
+    fn is_valid(&self, statement: &NestedStatement, accepts_older: bool) -> pg::Result<bool> {
+        let (NestedPlans { query, valid_for, .. }, now) = (self.nested_plans(statement)?, self.function_catalog());
+        // A statement also depends on the tables whose row types it uses.
+        let has_same_columns = |id: u32| {
+            query.catalog().by_id(id).map(|table| &table.columns) == now.by_id(id).map(|table| &table.columns)
+        };
+        let is_unchanged = || {
+            query.is_valid(&now) && query.statement().names().tables().filter_map(pg::oids::id_of).all(has_same_columns)
+        };
+        Ok(Arc::ptr_eq(query.catalog(), &now) || (accepts_older && valid_for.check(&now, is_unchanged)))
+    }
+
+    fn lock(&self, statement: &NestedStatement) -> pg::Result<bool> {
+        let query = self.cached_query(statement)?;
+        self.query_request(query, |session| session.lock_query(query))
+    }
+
+    fn execute(
+        &self,
+        statement: &NestedStatement,
+        parameters: &[Value],
+        scope: &CallScope,
+        limit: Option<u64>,
+        sink: &mut RowSink<'_>,
+    ) -> pg::Result<u64> {
+        let (query, mut rows) = (self.cached_query(statement)?, 0);
+        let demand = limit.filter(|_| !query.writes).map_or(Demand::All, Demand::AtMost);
+        self.query_request(query, |session| {
+            // A CALL with output arguments runs as a nested query, and may commit. So run the postponed uniqueness
+            // checks of earlier INSERTs first.
+            if self.scope.may_commit && !query.statement().query().out_args.is_empty() {
+                self.verify_carried_keys()?;
+            }
+            let options = QueryOptions {
+                demand,
+                may_commit: self.scope.may_commit,
+                ..self.nested_options(session, statement, scope)?
+            };
+            let mut running = session.start_query(query, parameters.to_vec(), options)?;
+            running.executor.state.writes.may_carry_keys = self.may_carry_keys(query);
+            session.fetch_rows(&mut running, |executor, _| {
+                sink(executor.row().cloned().collect())?;
+                rows += 1;
+                Ok(demand.rows() != Some(rows))
+            })?;
+            let count = session.finish_query(&mut running)?;
+            self.carry_keys(&mut running.executor.state.writes).map(|()| count)
+        })
+    }
+
+    fn start(
+        &self,
+        statement: &NestedStatement,
+        parameters: &[Value],
+        scope: &CallScope,
+    ) -> pg::Result<SuspendedQuery> {
+        let query = self.cached_query(statement)?;
+        // A query that locks rows must fetch them one at a time, so that it locks none that the caller never reads.
+        let demand = if query.statement().locks_rows() { Demand::About(1) } else { Demand::All };
+        self.query_request(query, |session| {
+            let options = QueryOptions { demand, ..self.nested_options(session, statement, scope)? };
+            let running = session.start_query(query, parameters.to_vec(), options)?;
+            if !query.locks.is_empty() {
+                running.fix_snapshot(session)?;
+            }
+            Ok(SuspendedQuery(Box::new(running)))
+        })
+    }
+
+    fn resume(&self, query: &mut SuspendedQuery) -> pg::Result<Option<Vec<Value>>> {
+        let running: &mut RunningQuery =
+            query.0.downcast_mut().ok_or_else(|| pg::Error::internal("a foreign query was resumed"))?;
+        self.request(|session| {
+            let mut row = None;
+            let is_exhausted = session.fetch_rows(running, |executor, _| {
+                row = Some(executor.row().cloned().collect());
+                Ok(false)
+            })?;
+            if is_exhausted {
+                session.finish_query(running)?;
+            }
+            Ok(row)
+        })
+    }
+
+    fn explain(&self, text: &str) -> pg::Result<Vec<String>> {
+        self.request(|_| self.verify_carried_keys())?;
+        self.request(|session| self.guard.block_on(Box::pin(session.explain_nested(text)))?)
+    }
+
+    fn utility(&self, text: &str) -> pg::Result<u64> {
+        self.request(|_| self.verify_carried_keys())?;
+        self.request(|session| {
+            self.guard.block_on(Box::pin(session.run_nested_utility(text)))?.map_err(|error| error.in_query(text))
+        })
+    }
+
+    fn prepared_statement(&self, name: &str) -> pg::Result<(String, Vec<u32>)> {
+        let prepared = self.request(|session| session.statement(name))?;
+        Ok((prepared.sql.clone(), prepared.plan.param_types.iter().map(|pg_type| pg_type.oid()).collect()))
+    }
+
+    fn new_store(&self) -> Box<dyn ValueStore> {
+        Box::new(SpilledValues(
+            RowStore::new(&self.session.borrow().transaction.cumulative.spill),
+            RecordCursor::default(),
+        ))
+    }
+
+    fn begin_subtransaction(&self) -> pg::Result<usize> {
+        self.request(|_| self.verify_carried_keys())?;
+        self.inserts.subtransactions.update(|open| open + 1);
+        self.request(|session| self.guard.block_on(session.begin_subtransaction())?)
+    }
+
+    fn end_subtransaction(&self, mark: usize, keep: bool) -> pg::Result<()> {
+        self.inserts.subtransactions.update(|open| open.saturating_sub(1));
+        self.request(|session| {
+            if !keep {
+                self.guard.block_on(Box::pin(session.undo_subtransaction(mark)))??;
+            }
+            session.forget_savepoint(&block_name(mark))
+        })
+    }
+
+    fn end_transaction(&self, commit: bool, chain: bool) -> pg::Result<()> {
+        if !self.scope.may_commit {
+            return Err(invalid_termination());
+        }
+        self.request(|session| {
+            self.verify_carried_keys()?;
+            thread::block_on(Box::pin(session.end_in_procedure(commit, chain)))??;
+            self.guard.block_on(session.catalog.held())?.map(drop)
+        })
+    }
+
+    fn new_cursor_name(&self) -> String {
+        self.session.borrow_mut().new_cursor_name()
+    }
+
+    fn open_cursor(
+        &self,
+        name: &str,
+        statement: &NestedStatement,
+        parameters: &[Value],
+        scope: &CallScope,
+        scroll: Option<bool>,
+    ) -> pg::Result<()> {
+        let NestedPlans { query, portal_plan, .. } = self.nested_plans(statement)?;
+        self.query_request(query, |session| {
+            // A cursor that locks rows locks only those that are fetched.
+            let demand = if query.locks_rows { Demand::About(1) } else { Demand::All };
+            let options = QueryOptions { demand, ..self.nested_options(session, statement, scope)? };
+            let running = session.start_query(query.for_cursor(), parameters.to_vec(), options)?;
+            session.open_cursor(name.to_owned(), running, scroll, portal_plan)
+        })
+    }
+
+    fn open_loop(&self, statement: &NestedStatement, parameters: &[Value], scope: &CallScope) -> pg::Result<String> {
+        let NestedPlans { query, portal_plan, .. } = self.nested_plans(statement)?;
+        self.query_request(query, |session| {
+            let options = self.nested_options(session, statement, scope)?;
+            let (running, name) =
+                (session.start_query(query, parameters.to_vec(), options)?, session.new_cursor_name());
+            session.open_cursor(name.clone(), running, Some(false), portal_plan)?;
+            session.pin_cursor(&name, true);
+            Ok(name)
+        })
+    }
+
+    fn setting_spelling(&self, name: &str) -> String {
+        self.session.borrow().settings.spelling(name)
+    }
+
+    fn cursor_statement(&self, name: &str) -> pg::Result<Arc<dyn AsRef<pg::Statement>>> {
+        Ok(self.session.borrow().cursor_query(name).map_err(outside)?)
+    }
+
+    fn fetch_cursor(&self, name: &str, motion: CursorMotion, keep_rows: bool) -> pg::Result<RowBatch> {
+        let mut values = Vec::new();
+        if keep_rows && matches!(motion, CursorMotion::By(1)) && self.next_stored_row(name, &mut values)? {
+            return Ok(RowBatch { values, count: 1 });
+        }
+        self.cursor_request(name, |session| session.fetch_cursor(name, motion, keep_rows))
+    }
+
+    fn read_cursor(&self, name: &str, most: u64, rows: &mut RowBatch) -> pg::Result<bool> {
+        if most == 1 && self.next_stored_row(name, &mut rows.values)? {
+            rows.count = 1;
+            return Ok(true);
+        }
+        self.cursor_request(name, |session| session.read_cursor(name, most, rows))
+    }
+
+    fn close_cursor(&self, name: &str) -> pg::Result<()> {
+        self.session.borrow_mut().note_portal_use(name);
+        self.session.borrow_mut().drop_cursor(name).map_err(outside)
+    }
+
+    fn pin_cursor(&self, name: &str, is_pinned: bool) {
+        self.session.borrow_mut().pin_cursor(name, is_pinned);
+    }
+}
+
+impl Session {
+    /// Returns whether a function, a procedure or DO has issued the current statement.
+    pub(crate) fn is_in_function(&self) -> bool {
+        !self.transaction.active_queries.is_empty()
+    }
+
+    /// Fails with 25001 in a transaction block and in a function. `command` names the statement for the message.
+    pub(crate) fn check_top_level(&self, command: &str) -> SqlResult<()> {
+        let place = match (self.in_block() || self.in_implicit_block(), self.is_in_function()) {
+            (true, _) => "run inside a transaction block",
+            (false, true) => "be executed from a function",
+            (false, false) => return Ok(()),
+        };
+        Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, format!("{command} cannot {place}")))
+    }
+
+    /// Sets the savepoint of a PL/pgSQL block with EXCEPTION, and returns its position.
+    ///
+    /// The enclosing statements may be writing to newly created tables, which they do in separate KV transactions. Each
+    /// of those transactions gets a savepoint too.
+    async fn begin_subtransaction(&mut self) -> SqlResult<usize> {
+        let position = self.open(false)?.savepoints.len();
+        self.place_savepoint(block_name(position)).await?;
+        let fills = self.transaction.fills.tables().iter().map(|(_, txn)| (txn.clone(), txn.savepoint())).collect();
+        if let Some(savepoint) = self.open(false)?.savepoints.last_mut() {
+            savepoint.fills = fills;
+        }
+        Ok(position)
+    }
+
+    async fn undo_subtransaction(&mut self, position: usize) -> SqlResult<()> {
+        let fills = self.open(false)?.savepoints.get(position).map(|savepoint| savepoint.fills.clone());
+        for (txn, place) in fills.unwrap_or_default() {
+            txn.roll_back_to(&place).await?;
+        }
+        self.return_to_savepoint(&block_name(position)).await
+    }
+
+    /// Runs a utility statement for a function. Fails with 0A000 if it indexes or rewrites a new table that an
+    /// enclosing statement is still writing to, because it would miss that statement's rows.
+    async fn run_nested_utility(&mut self, text: &str) -> SqlResult<u64> {
+        let (before, earlier) = (self.snapshot(), self.notices.len());
+        let count = self.run_utility(text).await;
+        self.order_notices(earlier);
+        let count = count?;
+        let indexes = |catalog: &CatalogSnapshot, storage_id: u32| {
+            let table = catalog.tables().find(|table| table.storage_id == storage_id);
+            table.map(|table| table.indexes.len() + table.expression_indexes.len())
+        };
+        match self
+            .transaction
+            .fills
+            .tables()
+            .iter()
+            .all(|(id, _)| indexes(&before, *id) == indexes(&self.snapshot(), *id))
+        {
+            true => Ok(count),
+            false => {
+                Err(SqlError::unsupported("rebuilding a new table within a statement that writes or references it"))
+            }
+        }
+    }
+
+    /// Ends a procedure's transaction and begins the next one (PostgreSQL manual, 43.8).
+    async fn end_in_procedure(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
+        if self.settings.frames() > 0 {
+            return Err(invalid_termination().into());
+        }
+        if !self.open(false)?.savepoints.is_empty() {
+            let message =
+                format!("cannot {} while a subtransaction is active", if commit { "commit" } else { "roll back" });
+            return Err(SqlError::new(SqlState("2D000"), message));
+        }
+        self.checked()?;
+        self.hold_cursors().await?;
+        self.note_lasting_effect();
+        self.end_transaction(commit, chain).await?;
+        self.open(false).map(drop)
+    }
+}

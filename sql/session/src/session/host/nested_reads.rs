@@ -1,0 +1,115 @@
+//! The snapshots of the statements that functions run.
+//!
+//! At READ COMMITTED each statement of a VOLATILE function sees the commits before its start, which costs a request to
+//! PD. Consecutive reads share one snapshot instead, as long as the session has learnt nothing about other sessions in
+//! between. That cannot be told from a function that has run faster. From the third read at one snapshot on, this
+//! node's replicas answer, so a loop of reads needs no round trips.
+
+use std::{
+    cell::{Cell, RefCell},
+    sync::Arc,
+    time::Duration,
+};
+
+use catalog::{CatalogSnapshot, error::SqlResult};
+use executor::plan_cache::CachedQuery;
+use kv::Instant;
+use pg::{CallScope, call_scope::SnapshotChoice};
+use proto::Timestamp;
+use table::reader::Reader;
+
+use super::SessionHost;
+use crate::session::Session;
+
+/// How long reads may share a snapshot. A loop that polls a table without sleeping sees a commit at most this much
+/// later. A new snapshot costs about five round trips, until the own replicas can serve it.
+const SHARING_TIME: Duration = Duration::from_millis(50);
+/// The number of reads at one snapshot that go to the leaders. Using the own replicas costs a leader some messages,
+/// which only a longer series repays.
+const LEADER_READS: u32 = 2;
+
+thread_local! {
+    /// The number of calls of [`note_observation`] on this session's thread.
+    static OBSERVATIONS: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Records that the session may learn something about other sessions or the time: it takes a lock, draws from a
+/// sequence, or reads a clock or a system table. Later statements of its functions then get a new snapshot.
+pub(crate) fn note_observation() {
+    OBSERVATIONS.set(OBSERVATIONS.get() + 1);
+}
+
+/// Returns whether a query neither changes nor locks rows.
+pub(crate) fn only_reads(query: &CachedQuery) -> bool {
+    !query.writes && !query.locks_rows
+}
+
+/// The snapshot of a function's last read, with the state of the session when it was taken.
+struct SharedSnapshot {
+    reader: Reader,
+    expires: Instant,
+    catalog: Arc<CatalogSnapshot>,
+    observations: u64,
+    table_locks: usize,
+}
+
+/// The snapshots that the functions of one statement have read at.
+#[derive(Default)]
+pub struct NestedReads {
+    shared: RefCell<Option<Box<SharedSnapshot>>>,
+    /// The timestamp of the last read if it was known by then, and the number of reads in a row at its snapshot.
+    series: Cell<(Option<Timestamp>, u32)>,
+}
+
+impl SessionHost<'_> {
+    /// Returns the reader for a query of a function. `None` if the query is to take a snapshot of its own.
+    pub(crate) fn nested_reader(
+        &self,
+        session: &mut Session,
+        query: &CachedQuery,
+        scope: &CallScope,
+    ) -> SqlResult<Option<Reader>> {
+        let reader = match scope.snapshot() {
+            SnapshotChoice::Fresh if only_reads(query) => {
+                Some(self.recent_reader(session)?.within(&session.transaction.fills).as_statement())
+            }
+            SnapshotChoice::Fresh => None,
+            SnapshotChoice::Statement => self.scope.reader.cloned(),
+            SnapshotChoice::Shared(shared) => {
+                if shared.get().is_none() {
+                    let reader = self.recent_reader(session)?;
+                    shared.get_or_init(|| Box::new(reader.within(&session.transaction.fills).as_statement()));
+                }
+                shared.get().and_then(|reader| reader.downcast_ref::<Reader>()).cloned()
+            }
+        };
+        Ok(reader
+            .map(|reader| if only_reads(query) && self.is_in_series(&reader) { reader.repeating() } else { reader }))
+    }
+
+    /// Returns a reader at the shared snapshot if that is still good, and otherwise at a new one.
+    fn recent_reader(&self, session: &mut Session) -> SqlResult<Reader> {
+        let (now, catalog, table_locks) =
+            (self.guard.clock.now(), session.snapshot(), session.transaction.fence.place());
+        if let Some(shared) = &*self.reads.shared.borrow()
+            && now < shared.expires
+            && (shared.observations, shared.table_locks) == (OBSERVATIONS.get(), table_locks)
+            && Arc::ptr_eq(&shared.catalog, &catalog)
+        {
+            return Ok(shared.reader.clone());
+        }
+        let (reader, _) = self.guard.block_on(session.reader())??;
+        let (expires, observations) = (now + SHARING_TIME, OBSERVATIONS.get());
+        let shared = SharedSnapshot { reader: reader.clone(), expires, catalog, observations, table_locks };
+        self.reads.shared.replace(Some(Box::new(shared)));
+        Ok(reader)
+    }
+
+    /// Counts a read, and returns whether more than [`LEADER_READS`] in a row have had its snapshot.
+    fn is_in_series(&self, reader: &Reader) -> bool {
+        let ((last, count), read_ts) = (self.reads.series.get(), reader.main().read_ts_taken());
+        let count = if read_ts.is_some() && (last.is_none() || last == read_ts) { count.saturating_add(1) } else { 1 };
+        self.reads.series.set((read_ts, count));
+        count > LEADER_READS
+    }
+}

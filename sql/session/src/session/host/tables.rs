@@ -1,0 +1,190 @@
+//! System tables about the session that reads them: its settings, prepared statements and cursors.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicI64, Ordering},
+};
+
+use catalog::{
+    error::SqlResult,
+    name::PG_CATALOG,
+    system_table::{SystemTable, text, truth},
+    types::Datum,
+};
+use gateway::login::{
+    self,
+    rules::{ClientCert, Method, Rule, Word},
+};
+use pg::Value;
+use system::access::privileges;
+
+use crate::session::{
+    Session,
+    protocol::portal::HoldState,
+    settings::{
+        Settings,
+        descriptions::{DESCRIBED, in_unit},
+    },
+};
+
+/// The origin of a named statement or cursor, for `pg_prepared_statements` and `pg_cursors`.
+#[derive(Clone, Debug)]
+pub(crate) struct PreparedSource {
+    /// The text of the PREPARE, the DECLARE or the Parse message.
+    pub statement: String,
+    /// The creation time, in microseconds since 1970.
+    pub at_us: u64,
+    /// Whether the statement or cursor was created by SQL (PREPARE, DECLARE) rather than by a protocol message.
+    pub by_sql: bool,
+    /// The number of runs with a custom plan, and with a generic plan.
+    pub plan_counts: Arc<[AtomicI64; 2]>,
+}
+
+fn optional(value: &str) -> Datum {
+    if value.is_empty() { Datum::Null } else { text(value) }
+}
+
+fn pg_settings(now: &Settings) -> SystemTable {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_settings");
+    let (default, mut start) = (Settings::default(), now.clone());
+    start.reset_all();
+    for (name, value) in now.all() {
+        // Like PostgreSQL, omit the few settings that have no description.
+        let Some(known) = DESCRIBED.get(&name.to_lowercase()) else { continue };
+        let shown = |value: &str| text(in_unit(value, known.unit));
+        let value_in = |settings: &Settings| settings.show(name).map_or(Datum::Null, shown);
+        let is_changed = start.show(name).is_ok_and(|first| first != value);
+        let source = if is_changed { "session" } else { now.start_source(name) };
+        let mut row = vec![
+            ("name", text(name)),
+            ("setting", shown(value)),
+            ("unit", optional(known.unit)),
+            ("vartype", text(known.vartype)),
+            ("source", text(source)),
+            ("boot_val", value_in(&default)),
+            ("reset_val", value_in(&start)),
+            ("pending_restart", truth(false)),
+        ];
+        let is_ignored = crate::session::settings::default_of_ignored(name).is_some();
+        row.extend(known.rest.iter().map(|(column, value)| match *column {
+            "extra_desc" if is_ignored => (*column, text("This parameter has no effect in FlareDB.")),
+            _ => (*column, optional(value)),
+        }));
+        rows.push(&row);
+    }
+    rows
+}
+
+impl Session {
+    /// Returns the data that `pg_prepared_statements` or `pg_cursors` shows for a statement or cursor created now.
+    pub(crate) fn named_now(&self, statement: &str, by_sql: bool) -> PreparedSource {
+        PreparedSource {
+            statement: statement.to_owned(),
+            at_us: self.gateway.now_us(),
+            by_sql,
+            plan_counts: Arc::default(),
+        }
+    }
+
+    /// Returns the rows of a system view that the session itself fills, such as `pg_settings`; `None` for any other.
+    pub(crate) fn own_table(&self, name: &str) -> SqlResult<Option<SystemTable>> {
+        Ok(Some(match name {
+            "pg_settings" => pg_settings(&self.seen_settings()?),
+            "pg_prepared_statements" => self.pg_prepared_statements(),
+            "pg_hba_file_rules" => {
+                pg_hba_file_rules(&login::rules_in_force(self.snapshot().roles(), self.gateway.is_trusting())?)
+            }
+            "pg_file_settings" => pg_file_settings(self.snapshot().roles()),
+            "pg_cursors" => self.pg_cursors(),
+            _ => return Ok(None),
+        }))
+    }
+
+    fn pg_prepared_statements(&self) -> SystemTable {
+        let mut rows = SystemTable::of(PG_CATALOG, "pg_prepared_statements");
+        for (name, prepared) in &self.statements {
+            let Some(named) = prepared.named.as_ref().filter(|_| !name.is_empty()) else { continue };
+            let types: Vec<String> =
+                prepared.plan.param_types.iter().map(|pg_type| format!("\"{}\"", pg_type.sql_name())).collect();
+            rows.push(&[
+                ("name", text(name)),
+                ("statement", text(&named.statement)),
+                ("prepare_time", Datum::TimestampTz(named.at_us as i64)),
+                ("parameter_types", text(format!("{{{}}}", types.join(",")))),
+                ("from_sql", truth(named.by_sql)),
+                ("custom_plans", Datum::Int8(named.plan_counts[0].load(Ordering::Relaxed))),
+                ("generic_plans", Datum::Int8(named.plan_counts[1].load(Ordering::Relaxed))),
+            ]);
+        }
+        rows
+    }
+
+    fn pg_cursors(&self) -> SystemTable {
+        let mut rows = SystemTable::of(PG_CATALOG, "pg_cursors");
+        for (name, cursor) in &self.portals {
+            let Some(named) = &cursor.prepared.named else { continue };
+            rows.push(&[
+                ("name", text(name)),
+                ("statement", text(&named.statement)),
+                ("is_holdable", truth(cursor.hold != HoldState::No)),
+                ("is_binary", truth(cursor.cursor.is_some_and(|options| options.is_binary))),
+                ("is_scrollable", truth(cursor.is_scrollable())),
+                ("creation_time", Datum::TimestampTz(named.at_us as i64)),
+            ]);
+        }
+        rows
+    }
+}
+
+/// Builds `pg_file_settings` from the values of ALTER SYSTEM, which are in no file.
+fn pg_file_settings(roles: &catalog::Roles) -> SystemTable {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_file_settings");
+    for (number, (name, value)) in (1..).zip(roles.system_settings.iter().chain(&roles.placement)) {
+        let applied = ("applied", truth(true));
+        rows.push(&[("seqno", Datum::Int4(number)), ("name", text(name)), ("setting", text(value)), applied]);
+    }
+    rows
+}
+
+/// Builds `pg_hba_file_rules` from the login rules. Its `error` column is NULL, because rules are validated when set.
+fn pg_hba_file_rules(rules: &[Rule]) -> SystemTable {
+    let word = |text: &str| Value::Text(text.to_owned());
+    let list = |words: &[Word]| privileges::array(words.iter().map(|word| word.text.clone()));
+    let row = |rule: &Rule| {
+        let method = match rule.method {
+            Method::Trust => "trust",
+            Method::Reject => "reject",
+            Method::Scram => "scram-sha-256",
+            Method::Md5 => "md5",
+            Method::Cert => "cert",
+        };
+        let option =
+            rule.client_cert.map(|check| if check == ClientCert::VerifyCa { "verify-ca" } else { "verify-full" });
+        vec![
+            Value::Int4(rule.line as i32),
+            word(rule.tls.map_or("host", |tls| if tls { "hostssl" } else { "hostnossl" })),
+            list(&rule.databases),
+            list(&rule.users),
+            rule.network.map_or(word("all"), |network| word(&network.addr().to_string())),
+            rule.network.map_or(Value::Null, |network| word(&network.netmask().to_string())),
+            word(method),
+            option.map_or(Value::Null, |option| privileges::array([format!("clientcert={option}")].into_iter())),
+            Value::Null,
+        ]
+    };
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_hba_file_rules");
+    rows.extend(rules.iter().map(row).collect());
+    rows
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_shown_in_the_settings_own_units() {
+        let shown = [("4MB", "kB"), ("4GB", "8kB"), ("2s", "ms"), ("1min", "ms"), ("0", "ms"), ("1.1", ""), ("on", "")];
+        let shown = shown.map(|(value, unit)| in_unit(value, unit));
+        assert_eq!(shown, ["4096", "524288", "2000", "60000", "0", "1.1", "on"]);
+    }
+}

@@ -1,0 +1,193 @@
+//! The services that a session provides to writing statements: locking tables, allocating row ids, bulk loading, and
+//! running foreign key actions such as ON DELETE CASCADE.
+
+use std::{
+    cell::{Cell, RefCell},
+    sync::Arc,
+};
+
+use catalog::{
+    CatalogSnapshot, FenceOutcome, Table, analyzer_catalog,
+    error::{SqlError, SqlResult},
+    table_locks::Mode,
+    types::{FormatSettings, values},
+};
+use executor::{
+    backend::WriteBackend,
+    execution::{CarriedKeys, WriteState},
+    plan_cache::CachedQuery,
+    trigger::TriggerQueue,
+};
+use gateway::thread;
+use pg::WriteKind;
+use table::{
+    constraint::{ConstraintState, foreign},
+    write::BulkWriter,
+};
+
+use super::SessionHost;
+use crate::session::{Session, query::QueryOptions};
+
+/// When a statement's functions run INSERTs, this many check uniqueness immediately. Later ones batch their checks for
+/// speed, so their errors may not name the function.
+const UNBATCHED_INSERTS: u64 = 16;
+/// Maximum number of analysed foreign key actions that a session caches.
+const MAX_ACTIONS: usize = 64;
+
+thread_local! {
+    /// The session's cache of analysed foreign key actions (such as the DELETE of ON DELETE CASCADE), newest first.
+    static ACTIONS: RefCell<Vec<Arc<CachedQuery>>> = RefCell::default();
+}
+
+/// Tracks the INSERTs that are run by the functions of one statement, in order to batch their uniqueness checks.
+#[derive(Default)]
+pub struct NestedInserts {
+    count: Cell<u64>,
+    /// The number of open PL/pgSQL blocks with an EXCEPTION clause. Uniqueness checks are not postponed inside such a
+    /// block, which could catch their error.
+    pub subtransactions: Cell<usize>,
+    keys: RefCell<CarriedKeys>,
+}
+
+impl SessionHost<'_> {
+    /// Returns whether an INSERT in a function may postpone its uniqueness checks, so that
+    /// [`SessionHost::verify_carried_keys`] runs them in one batch.
+    pub(crate) fn may_carry_keys(&self, query: &CachedQuery) -> bool {
+        let NestedInserts { count, subtransactions, .. } = &self.inserts;
+        query.write_kind == Some(WriteKind::Insert)
+            && subtransactions.get() == 0
+            && count.replace(count.get() + 1) >= UNBATCHED_INSERTS
+    }
+
+    pub(crate) fn carry_keys(&self, statement: &mut WriteState) -> SqlResult<()> {
+        self.inserts.keys.borrow_mut().take_from(statement, self)
+    }
+
+    /// Runs the postponed uniqueness checks of INSERTs in functions. Fails with 23505 for a duplicate.
+    ///
+    /// Call it when the calling statement ends, and before a function can catch errors, commit or change the schema.
+    pub(crate) fn verify_carried_keys(&self) -> SqlResult<()> {
+        self.inserts.keys.borrow_mut().verify(self)
+    }
+}
+
+impl WriteBackend for SessionHost<'_> {
+    fn lock_tables(&self, tables: &[(u32, Mode)]) -> SqlResult<ConstraintState> {
+        let (mut session, sql) = (self.session.borrow_mut(), self.scope.query.map_or("", |query| query.text()));
+        if !tables.is_empty() && session.enter_fence(tables, &session.snapshot(), false)? != FenceOutcome::Yes {
+            thread::block_on(Box::pin(session.lock_reached(tables, sql)))??;
+        }
+        session.links(sql)
+    }
+
+    fn settings(&self) -> FormatSettings {
+        self.session.borrow().timed_settings()
+    }
+
+    fn next_row_id(&self) -> SqlResult<i64> {
+        let session = self.session.borrow();
+        let ids = session.gateway.row_ids();
+        ids.take().map_or_else(|| self.guard.block_on(ids.next())?, Ok)
+    }
+
+    fn run_action(&self, statement: foreign::Statement, queue: &mut Option<Box<TriggerQueue>>) -> SqlResult<()> {
+        super::nested_reads::note_observation();
+        let mut session = self.session.borrow_mut();
+        let depth = session.settings.frames();
+        session.enter_frame(&[], Some(statement.owner))?;
+        let parameters = statement.parameters.iter().map(|(datum, column_type)| values::value(datum, *column_type));
+        let parameters = parameters.collect::<SqlResult<Vec<_>>>()?;
+        for query in session.locked_action(&statement)? {
+            let scope = self.scope.call.of_foreign_key_action();
+            let options = QueryOptions { scope, reads_latest: true, ..QueryOptions::default() };
+            let mut running = session.start_query(&query, parameters.clone(), options)?;
+            running.executor.state.writes.queue = queue.take();
+            session.fetch_rows(&mut running, |_, _| Ok(true))?;
+            *queue = running.executor.state.writes.queue.take();
+            session.finish_query(&mut running)?;
+        }
+        session.leave_frames(depth);
+        Ok(())
+    }
+
+    fn begin_load(&self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>> {
+        let mut session = self.session.borrow_mut();
+        // A nested statement cannot bulk-load, because the enclosing statements' snapshots would not see the rows.
+        if session.transaction.active_queries.len() > 1 {
+            return Ok(None);
+        }
+        self.guard.block_on(Box::pin(session.begin_load(table, may_stage)))?
+    }
+
+    fn end_load(&self, writer: BulkWriter) -> SqlResult<()> {
+        self.guard.block_on(Box::pin(self.session.borrow_mut().end_load(writer)))?
+    }
+}
+
+impl Session {
+    /// Analyses the SQL statement that performs a foreign key action (such as ON DELETE CASCADE), or takes it from the
+    /// cache. Returns it, or the statements that the child table's rules make of it, with their tables locked.
+    fn locked_action(&mut self, action: &foreign::Statement) -> SqlResult<Vec<Arc<CachedQuery>>> {
+        let types = Vec::from_iter(action.parameters.iter().map(|(_, column_type)| column_type.pg_type.oid()));
+        let is_it = |known: &Arc<CachedQuery>| *known.text() == action.text && known.statement().parameters() == types;
+        loop {
+            if let Some(known) = ACTIONS.with_borrow(|actions| actions.iter().find(|known| is_it(known)).cloned())
+                && self.lock_query(&known)?
+            {
+                return Ok(vec![known]);
+            }
+            let catalog = self.snapshot();
+            // A foreign key action is exempt from privilege checks and row security, so analyse it without a user.
+            // Ignore the caller's search path too, which could substitute other operators.
+            let own_types =
+                types.iter().flat_map(|oid| catalog.parts_of_type(*oid)).filter_map(|id| catalog.object(id));
+            let schemas =
+                own_types.filter(|object| object.extension.is_some()).map(|object| object.schema.clone()).collect();
+            let facts = pg::SessionSnapshot { user: pg::User::default(), schemas, ..self.facts() };
+            let parsed = pg::parse(&action.text)?.pop().ok_or_else(|| SqlError::internal("an empty action"))?;
+            let names = analyzer_catalog::of(&action.text, &catalog)?;
+            // The actions of rules are not exempt, so they are analysed for the current user: the child table's owner.
+            if catalog.has_rules(action.child)
+                && let as_owner = (pg::SessionSnapshot { schemas: facts.schemas.clone(), ..self.facts() })
+                && let Some((products, ..)) =
+                    pg::Statement::by_rules(&parsed, Arc::clone(&names), &types, false, &as_owner)?
+            {
+                let queries = rule_products(action, products, &catalog)?;
+                if queries.iter().try_fold(true, |all, query| SqlResult::Ok(all && self.lock_query(query)?))? {
+                    return Ok(queries);
+                }
+                continue;
+            }
+            let statement = pg::Statement::new(&parsed, names, &types, false, &facts)?;
+            let query = CachedQuery::new(statement, Arc::clone(&action.text), &catalog)?;
+            ACTIONS.with_borrow_mut(|actions| {
+                actions.retain(|known| !is_it(known));
+                actions.truncate(MAX_ACTIONS - 1);
+                actions.insert(0, Arc::clone(&query));
+            });
+            if self.lock_query(&query)? {
+                return Ok(vec![query]);
+            }
+        }
+    }
+}
+
+/// Prepares the statements that rules have made of a foreign key action, each with whether it is the action's own.
+/// Fails with XX000 if none is, as PostgreSQL does, and with 0A000 if policies could hide children from it.
+fn rule_products(
+    action: &foreign::Statement,
+    products: Vec<(pg::Statement, bool)>,
+    catalog: &Arc<CatalogSnapshot>,
+) -> SqlResult<Vec<Arc<CachedQuery>>> {
+    let child = catalog.by_id(action.child).ok_or_else(|| SqlError::internal("an action without a table"))?;
+    if child.family.row_security {
+        return Err(SqlError::unsupported("a foreign key's action on a table with rules and row security"));
+    }
+    if products.iter().all(|(_, is_own)| !is_own) {
+        let message = format!("referential integrity query on \"{}\" gave unexpected result", child.name);
+        return Err(
+            SqlError::internal(message).with_hint("This is most likely due to a rule having rewritten the query.")
+        );
+    }
+    products.into_iter().map(|(statement, _)| CachedQuery::new(statement, Arc::clone(&action.text), catalog)).collect()
+}

@@ -1,0 +1,94 @@
+//! Creation of sessions by a gateway.
+
+use std::sync::Arc;
+
+use crate::session::node::SqlNode;
+use catalog::{
+    access::{Securable, denied},
+    error::{SqlError, SqlResult, SqlState},
+    role::{POSTGRES, acl},
+};
+use futures::{FutureExt, future::BoxFuture};
+use gateway::{Gateway, config::Startup, login};
+
+use crate::session::{LocalSession, Session};
+
+impl SqlNode {
+    /// Runs a statement for an administrator, as `postgres`, bypassing the login rules and the role's options.
+    pub fn administer<'a>(self: &'a Arc<Self>, statement: &'a str) -> BoxFuture<'a, SqlResult<()>> {
+        Box::pin(async move {
+            let mut session = LocalSession::new(self.administrator(POSTGRES)?);
+            let done = async {
+                session.simple(statement).await?;
+                while session.next().await?.is_some() {}
+                Ok(())
+            }
+            .boxed()
+            .await;
+            session.close().await;
+            done
+        })
+    }
+
+    /// Creates an internal session in `database` for the superuser `postgres`, without authentication.
+    pub(crate) fn administrator(self: &Arc<Self>, database: &str) -> SqlResult<Session> {
+        let catalog = self.gateway.leased_catalog()?;
+        let parameters = [("default_transaction_read_only", "off"), ("statement_timeout", "0"), ("role", "none")];
+        let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
+        let startup = Startup { user: POSTGRES.into(), database: database.into(), parameters, ..Startup::default() };
+        let database = catalog.current().database(database)?;
+        Session::new(Arc::clone(self), Arc::clone(catalog), (&startup, catalog::role::POSTGRES_OID, database))
+    }
+
+    /// Creates a session for a client that has authenticated as [`Gateway::proof`] requires.
+    ///
+    /// Fails with 28000 if the role may not log in, 3D000 for an unknown database, and 42501 without CONNECT or, for
+    /// a replication connection, REPLICATION. Fails with 53300 if a connection limit is reached on this node, and 57P03
+    /// if the gateway has not started.
+    pub fn connect(self: &Arc<Self>, startup: Startup) -> SqlResult<Session> {
+        let catalog = self.gateway.leased_catalog()?;
+        let current = catalog.current();
+        let role = login::admit(current.roles(), &startup.user)?;
+        if startup.is_replication && !role.superuser && !role.replication {
+            return Err(denied("must be superuser or replication role to start walsender".to_owned()).fatal());
+        }
+        let name = &startup.database;
+        let Some(database) = current.databases().find(|known| known.name == *name) else {
+            let message = format!("database \"{name}\" does not exist");
+            return Err(SqlError::new(SqlState::INVALID_CATALOG_NAME, message).fatal());
+        };
+        if !database.connects {
+            let message = format!("database \"{name}\" is not currently accepting connections");
+            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).fatal());
+        }
+        if catalog.of(database.id).held(role.oid, &Securable::database(&database)).privileges & acl::CONNECT == 0 {
+            let error = denied(format!("permission denied for database \"{name}\""));
+            return Err(error.with_detail("User does not have CONNECT privilege.").fatal());
+        }
+        let id = database.id;
+        let session = Session::new(Arc::clone(self), Arc::clone(catalog), (&startup, role.oid, database))?;
+        // As in PostgreSQL, the limits of roles and databases leave replication connections and workers out.
+        let of_role = self.gateway.backends().count(|backend| backend.role == role.oid && backend.is_client_backend());
+        let of_database =
+            self.gateway.backends().count(|backend| backend.database.id == id && backend.is_client_backend());
+        for (kind, name, limit, sessions) in [
+            ("role", &role.name, role.connection_limit, of_role),
+            ("database", name, current.roles().database_limit(id), of_database),
+        ] {
+            if !role.superuser && !startup.is_replication && usize::try_from(limit).is_ok_and(|limit| sessions > limit)
+            {
+                return Err(SqlError::new(
+                    SqlState::TOO_MANY_CONNECTIONS,
+                    format!("too many connections for {kind} \"{name}\""),
+                )
+                .fatal());
+            }
+        }
+        Ok(session)
+    }
+
+    /// Creates a session like [`SqlNode::connect`], for a caller in this process rather than a network client.
+    pub fn connect_local(self: &Arc<Self>, startup: Startup) -> SqlResult<LocalSession> {
+        self.connect(startup).map(LocalSession::new)
+    }
+}

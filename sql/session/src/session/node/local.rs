@@ -1,0 +1,133 @@
+//! A session for callers in the same process: administration, tests and the simulator.
+
+use std::{
+    ops::{Deref, DerefMut},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    types::Format,
+};
+use futures::{FutureExt, future::BoxFuture};
+use gateway::{backend::Backend, thread::SessionThread};
+
+use crate::session::{Session, Step};
+
+/// A [`Session`] bundled with its [`SessionThread`], so that callers need not manage the thread themselves.
+///
+/// Dropping the future of an unfinished call ends the session. Later calls then fail with 08003, and dereferencing the
+/// `LocalSession` panics.
+pub struct LocalSession {
+    session: Option<Box<Session>>,
+    backend: Arc<Backend>,
+    thread: SessionThread,
+}
+
+impl LocalSession {
+    pub(crate) fn new(session: Session) -> Self {
+        let backend = Arc::clone(session.backend());
+        LocalSession { session: Some(Box::new(session)), backend, thread: SessionThread::default() }
+    }
+
+    /// Makes the session run only while one of its methods is being polled. On a single-threaded runtime, sessions then
+    /// interleave deterministically.
+    #[must_use]
+    pub fn in_lockstep(self) -> Self {
+        LocalSession { thread: SessionThread::in_lockstep(), ..self }
+    }
+
+    pub(crate) async fn call<T: Send + 'static>(
+        &mut self,
+        method: impl FnOnce(&mut Session) -> BoxFuture<'_, SqlResult<T>> + Send + 'static,
+    ) -> SqlResult<T> {
+        let mut session = self.session.take().ok_or_else(ended)?;
+        let (result, session) = self
+            .thread
+            .run(async move {
+                let result = method(&mut session).await.inspect_err(|error| session.count_error(error));
+                (result, session)
+            })
+            .await;
+        self.session = Some(session);
+        result
+    }
+
+    /// Returns the state that other sessions can access; see [`Session::backend`].
+    pub fn backend(&self) -> &Arc<Backend> {
+        &self.backend
+    }
+
+    /// Handles a Query message; see [`Session::simple`].
+    pub async fn simple(&mut self, sql: &str) -> SqlResult<()> {
+        self.session.as_mut().ok_or_else(ended)?.simple(sql).await
+    }
+
+    /// Handles a Parse message; see [`Session::parse`].
+    pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
+        self.session.as_mut().ok_or_else(ended)?.parse(name, sql, param_oids).await
+    }
+
+    /// Handles a Bind message; see [`Session::bind`].
+    pub async fn bind(
+        &mut self,
+        portal: &str,
+        statement: &str,
+        param_formats: &[Format],
+        params: Vec<Option<Bytes>>,
+        result_formats: &[Format],
+    ) -> SqlResult<()> {
+        self.session.as_mut().ok_or_else(ended)?.bind(portal, statement, param_formats, params, result_formats).await
+    }
+
+    /// Handles an Execute message; see [`Session::execute`].
+    pub async fn execute(&mut self, portal: &str, max_rows: u32, last: bool) -> SqlResult<()> {
+        let portal = portal.to_owned();
+        self.call(move |session| async move { session.execute(&portal, max_rows, last).await }.boxed()).await
+    }
+
+    /// Returns the next protocol response; see [`Session::next`].
+    pub async fn next(&mut self) -> SqlResult<Option<Step>> {
+        self.call(|session| session.next().boxed()).await
+    }
+
+    /// Handles a Sync message; see [`Session::sync`].
+    pub async fn sync(&mut self) -> SqlResult<()> {
+        self.call(|session| session.sync().boxed()).await
+    }
+
+    /// Handles a CopyData message; see [`Session::copy_data`].
+    pub async fn copy_data(&mut self, data: Bytes) -> SqlResult<()> {
+        self.call(|session| session.copy_data(data)).await
+    }
+
+    /// Handles a CopyDone message; see [`Session::copy_done`].
+    pub async fn copy_done(&mut self) -> SqlResult<()> {
+        self.call(|session| session.copy_done()).await
+    }
+
+    /// Ends the session; see [`Session::close`].
+    pub async fn close(&mut self) {
+        // Ignore the error: it only means that the session has already ended.
+        drop(self.call(|session| session.close().map(Ok).boxed()).await);
+    }
+}
+
+fn ended() -> SqlError {
+    SqlError::new(SqlState("08003"), "the session has ended with a call that was dropped").fatal()
+}
+
+impl Deref for LocalSession {
+    type Target = Session;
+
+    fn deref(&self) -> &Session {
+        self.session.as_ref().expect("no call was dropped")
+    }
+}
+
+impl DerefMut for LocalSession {
+    fn deref_mut(&mut self) -> &mut Session {
+        self.session.as_mut().expect("no call was dropped")
+    }
+}

@@ -1,0 +1,76 @@
+//! A node's SQL service: creates sessions, and runs the maintenance that needs them.
+
+mod caches;
+mod connect;
+pub(super) mod local;
+
+use std::sync::{Arc, Weak};
+
+use catalog::error::SqlResult;
+use futures::{FutureExt, future::BoxFuture};
+use gateway::{Gateway, garbage::SWEEP_PAUSE};
+use replication::subscription::Connector;
+
+use crate::plan::StatementPlanner;
+
+/// The SQL service of a node: its [`Gateway`], with the plan cache of its sessions.
+pub struct SqlNode {
+    pub(super) gateway: Arc<Gateway>,
+    pub(super) planner: StatementPlanner,
+    publishers: Option<Arc<dyn Connector>>,
+}
+
+impl SqlNode {
+    /// Creates the service, which accepts no sessions until [`SqlNode::start`] has succeeded. `publishers` opens the
+    /// connections of subscriptions; without it, no subscription can reach its publisher.
+    pub fn new(gateway: Arc<Gateway>, publishers: Option<Arc<dyn Connector>>) -> Arc<Self> {
+        Arc::new(SqlNode { gateway, planner: StatementPlanner::default(), publishers })
+    }
+
+    /// Starts the gateway and the periodic maintenance. After an error it may be called again.
+    pub fn start(self: &Arc<Self>) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            self.gateway.start().await?;
+            let (config, catalog) = (self.gateway.config(), self.gateway.leased_catalog()?);
+            config.spawn.spawn(replication::slots::maintenance::run(config.clone(), Arc::clone(catalog)).boxed());
+            config.spawn.spawn_bulk(sweep(Arc::downgrade(self)).boxed());
+            Ok(())
+        })
+    }
+
+    /// Returns the state that the node's sessions share.
+    pub fn gateway(&self) -> &Arc<Gateway> {
+        &self.gateway
+    }
+
+    /// Returns what opens the connections of subscriptions.
+    pub fn publishers(&self) -> Option<&Arc<dyn Connector>> {
+        self.publishers.as_ref()
+    }
+
+    /// Returns how many times a statement was planned. Running a cached plan does not count.
+    pub fn planner_runs(&self) -> u64 {
+        self.planner.runs()
+    }
+}
+
+/// The node's periodic maintenance loop. It deletes the temporary tables and dropped data that dead gateways have
+/// left behind, and resends the replica placement rules to PD. It ends when the node is dropped.
+async fn sweep(node: Weak<SqlNode>) {
+    let mut postponed = None;
+    while let Some(this) = node.upgrade() {
+        if let Err(error) = this.drop_orphans().await {
+            tracing::warn!(%error, "temporary objects of gateways that are gone were not dropped yet");
+        }
+        let clock = Arc::clone(&this.gateway.config().clock);
+        drop(this);
+        clock.sleep(SWEEP_PAUSE).await;
+        let Some(this) = node.upgrade() else { return };
+        if let Err(error) = this.gateway.reconcile_placement().await {
+            tracing::warn!(%error, "PD may lack the newest placement rules");
+        }
+        if let Err(error) = this.gateway.sweep_garbage(&mut postponed).await {
+            tracing::warn!(%error, "garbage of gateways that are gone was not deleted yet");
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Retries a multi-statement Query message outside of a transaction block. Its statements form one transaction. After a
+//! serialization failure (40001) they run again, provided that no result has been sent to the client yet.
+//!
+//! ```text
+//!   statements ─► results, buffered ──► commit ─► sent to the client
+//!        ▲            │ buffer full: the results are sent, and no retry is possible after that
+//!        └── 40001 ───┘
+//! ```
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use catalog::error::SqlResult;
+use sqlparser::ast::Statement;
+use syntax::Command;
+
+use super::simple::{Queue, SimpleStatement};
+use crate::session::{
+    ActiveWork, Session, Step,
+    query::run::{FIRST_PAUSE, MAX_PAUSE, MAX_RETRIES, guarded},
+    utility::ClassifiedStatement,
+};
+
+/// Maximum number of protocol responses held back so that a multi-statement Query can be retried. More would delay the
+/// client too much.
+const MAX_STEPS: usize = 1000;
+/// Maximum number of result rows that are buffered, unsent, so that a multi-statement Query can be retried.
+const MAX_ROWS: usize = 10_000;
+
+/// The statements of a Query message, and their results, which are held back so that a retry is possible.
+pub struct Batch {
+    statements: Vec<SimpleStatement>,
+    queue: Option<Box<Queue>>,
+    held: VecDeque<Step>,
+    rows: usize,
+    retries: u32,
+    pause: Duration,
+    stage: Stage,
+}
+
+enum Stage {
+    /// Results are buffered and none has been sent, so the statements can still be retried.
+    Holding,
+    /// The buffer has filled up, so results are being sent to the client and the statements cannot be retried.
+    Leaving,
+    /// The statements have ended: the buffered results are sent, followed by this outcome.
+    Over(SqlResult<()>),
+}
+
+impl Batch {
+    /// Creates a batch that can be retried as a whole, if there are at least two statements and all are queries or DML.
+    /// Otherwise gives `queue` back as `Err`, to be run without such retries.
+    pub(crate) fn new(queue: Box<Queue>, statements: Vec<SimpleStatement>) -> Result<Box<Self>, Box<Queue>> {
+        let rows = |parsed: &SimpleStatement| match &parsed.read {
+            ClassifiedStatement::Command(Command::Sql(statement)) => matches!(
+                **statement,
+                Statement::Query(_) | Statement::Insert(_) | Statement::Update { .. } | Statement::Delete(_)
+            ),
+            _ => false,
+        };
+        if statements.len() < 2 || !statements.iter().all(rows) {
+            return Err(queue);
+        }
+        let (held, stage) = (VecDeque::new(), Stage::Holding);
+        let queue = Some(queue);
+        Ok(Box::new(Batch { statements, queue, held, rows: 0, retries: 0, pause: FIRST_PAUSE, stage }))
+    }
+
+    fn hold(&mut self, step: Step) {
+        if let Step::Rows(batch) = &step {
+            self.rows += batch.len();
+        }
+        self.held.push_back(step);
+        if self.held.len() >= MAX_STEPS || self.rows >= MAX_ROWS {
+            self.stage = Stage::Leaving;
+        }
+    }
+
+    /// Discards the buffered results and restarts from the first statement.
+    fn again(&mut self) {
+        self.held.clear();
+        self.rows = 0;
+        self.retries += 1;
+        self.pause = (self.pause * 2).min(MAX_PAUSE);
+        self.queue = Some(Box::new(Queue::of(self.statements.clone())));
+    }
+}
+
+impl Session {
+    pub(crate) async fn next_of_batch(&mut self, mut batch: Box<Batch>) -> SqlResult<Option<Step>> {
+        let checkpoint = self.checkpoint();
+        while matches!(batch.stage, Stage::Holding) {
+            let Some(queue) = batch.queue.take() else { return Ok(None) };
+            match self.next_of_queue(queue).await {
+                Ok(Some(step)) => {
+                    if let ActiveWork::Simple(queue) = std::mem::replace(&mut self.active, ActiveWork::Nothing) {
+                        batch.queue = Some(queue);
+                    }
+                    batch.hold(step);
+                }
+                Ok(None) => batch.stage = Stage::Over(Ok(())),
+                Err(error) if self.may_retry(&error) && batch.retries < MAX_RETRIES => {
+                    self.gateway.count_retry();
+                    self.end_implicit();
+                    self.rewind(&checkpoint);
+                    let (clock, pause) = (Arc::clone(&self.gateway.config().clock), batch.pause);
+                    let paused = guarded(self, async {
+                        clock.sleep(pause).await;
+                        Ok(())
+                    });
+                    match paused.await {
+                        Ok(()) => batch.again(),
+                        Err(error) => batch.stage = Stage::Over(Err(error)),
+                    }
+                }
+                Err(error) => batch.stage = Stage::Over(Err(error)),
+            }
+        }
+        match (batch.held.pop_front(), &mut batch.stage) {
+            (Some(step), _) => {
+                self.active = ActiveWork::Batch(batch);
+                Ok(Some(step))
+            }
+            (None, Stage::Over(end)) => std::mem::replace(end, Ok(())).map(|()| None),
+            (None, _) => match batch.queue {
+                Some(queue) => self.next_of_queue(queue).await,
+                None => Ok(None),
+            },
+        }
+    }
+}

@@ -1,0 +1,375 @@
+//! The messages of the extended protocol.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, analyzer_catalog,
+    error::{SqlError, SqlResult, SqlState},
+    types::{Datum, Format, PgType, binary, text, values},
+};
+use syntax::Command;
+
+use super::portal::{Portal, PreparedStatement, Progress, Source, Tag, check_count, no_portal};
+use crate::{
+    field::Field,
+    plan::{Analysis, CacheScope, PlanKind, PlanOptions, StatementPlan},
+    session::{
+        ActiveWork, Session, StatementDescription, Step, TransactionStatus,
+        utility::{self, ClassifiedStatement},
+    },
+};
+
+impl Session {
+    /// Handles Parse; `""` is the unnamed statement. `param_oids` may list fewer types than there are parameters, and 0
+    /// means "infer".
+    pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
+        let kept = self.prepare(sql, param_oids).and_then(|prepared| self.keep_statement(name, prepared, None));
+        self.noting_failure(kept)
+    }
+
+    /// Stores a prepared statement under its name. `said` is the text of the PREPARE statement; `None` for a Parse
+    /// message.
+    pub(crate) fn keep_statement(
+        &mut self,
+        name: &str,
+        prepared: PreparedStatement,
+        said: Option<&str>,
+    ) -> SqlResult<()> {
+        if !name.is_empty() {
+            if self.statements.contains_key(name) {
+                let message = format!("prepared statement \"{name}\" already exists");
+                return Err(SqlError::new(SqlState::DUPLICATE_PREPARED_STATEMENT, message));
+            }
+            check_count(self.statements.len(), "prepared statements")?;
+        }
+        let named = (!name.is_empty()).then(|| self.named_now(said.unwrap_or(&prepared.sql), said.is_some()));
+        self.statements.insert(name.to_owned(), Arc::new(PreparedStatement { named, ..prepared }));
+        Ok(())
+    }
+
+    /// Aborts the open transaction after an error, such as a protocol error, was sent to the client. `is_extended`
+    /// means that the error was in the extended protocol, where the client's messages are then skipped up to Sync.
+    pub fn fail_message(&mut self, is_extended: bool) {
+        self.fail(!is_extended);
+    }
+
+    /// Passes on the result of Parse, Bind or Describe. If it is an error, also aborts the transaction.
+    fn noting_failure<T>(&mut self, result: SqlResult<T>) -> SqlResult<T> {
+        if result.is_err() {
+            self.fail(false);
+        }
+        result
+    }
+
+    fn prepare(&mut self, sql: &str, param_oids: &[u32]) -> SqlResult<PreparedStatement> {
+        let known = |oid: &u32| {
+            PgType::from_oid(*oid)
+                .ok_or_else(|| SqlError::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {oid} does not exist")))
+        };
+        let declared: Vec<PgType> = param_oids.iter().map(known).collect::<SqlResult<_>>()?;
+        let catalog = self.snapshot();
+        if self.transaction.check().is_ok()
+            && let Some((plan, command, analysis)) =
+                self.node.planner.find_text(sql, &declared, self.cache_scope(&catalog))
+        {
+            let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
+            return Ok(PreparedStatement {
+                command,
+                declared,
+                analysis: Some(analysis),
+                ..PreparedStatement::new(sql.to_owned(), plan)
+            });
+        }
+        if syntax::split(sql).len() > 1 {
+            return Err(SqlError::syntax("cannot insert multiple commands into a prepared statement"));
+        }
+        let prepared =
+            self.prepare_read(sql.to_owned(), utility::read(sql, &self.backend.database.name)?, declared.clone())?;
+        if let Some(analysis) = &prepared.analysis {
+            let scope = self.cache_scope(&analysis.catalog);
+            self.node.planner.offer_text((sql, &prepared.command), &declared, &prepared.plan, analysis, scope);
+        }
+        Ok(prepared)
+    }
+
+    /// Returns the session state that determines which cached statements this session may use.
+    pub(crate) fn cache_scope<'a>(&'a self, catalog: &'a Arc<CatalogSnapshot>) -> CacheScope<'a> {
+        CacheScope { catalog, settings_key: &self.settings.analysis_key, format: &self.settings.format }
+    }
+
+    /// Prepares a parsed statement. A utility statement (DDL and the like) gets no query plan.
+    pub(crate) fn prepare_read(
+        &mut self,
+        sql: String,
+        read: ClassifiedStatement,
+        declared: Vec<PgType>,
+    ) -> SqlResult<PreparedStatement> {
+        self.rebase();
+        let own = match read {
+            ClassifiedStatement::Command(command) => return self.prepare_command(sql, command, declared),
+            ClassifiedStatement::Utility(own) => own,
+        };
+        self.transaction.check()?;
+        let plan = Arc::new(StatementPlan::plain(PlanKind::Utility));
+        Ok(PreparedStatement { declared, utility: Some(own), ..PreparedStatement::new(sql, plan) })
+    }
+
+    pub(crate) fn prepare_command(
+        &mut self,
+        sql: String,
+        command: Command,
+        declared: Vec<PgType>,
+    ) -> SqlResult<PreparedStatement> {
+        let catalog = self.snapshot();
+        let facts = self.facts_in(Arc::clone(&catalog));
+        let plan = self.node.planner.plan(&sql, &command, &catalog, PlanOptions { declared: &declared, facts: &facts });
+        // In a failed transaction, 25P02 takes precedence over any planning error.
+        if !plan.as_ref().is_ok_and(|plan| plan.ends_transaction() || matches!(plan.kind, PlanKind::Empty)) {
+            self.transaction.check()?;
+        }
+        let mut plan = plan?;
+        if let Some(fields) = self.named_fields(&command) {
+            plan.fields = Some(fields);
+        }
+        // Treat the inferred parameter types as declared, so that replanning keeps them.
+        let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
+        let (plan, analysis) = (Arc::new(plan), Some(Arc::new(Analysis { catalog, facts })));
+        Ok(PreparedStatement { command, declared, analysis, ..PreparedStatement::new(sql, plan) })
+    }
+
+    /// Handles Describe of a prepared statement: returns its parameter types and result columns.
+    pub async fn describe_statement(&mut self, name: &str) -> SqlResult<StatementDescription> {
+        let described = self.statement(name).map(|prepared| StatementDescription {
+            param_oids: prepared.plan.param_types.iter().map(|pg_type| pg_type.oid()).collect(),
+            fields: prepared.plan.fields.clone(),
+        });
+        self.noting_failure(described)
+    }
+
+    /// Handles Bind: creates a portal from a prepared statement and parameter values. A list of formats is empty (all
+    /// text), has one element (for all values), or has one for each value.
+    pub async fn bind(
+        &mut self,
+        portal: &str,
+        statement: &str,
+        param_formats: &[Format],
+        params: Vec<Option<Bytes>>,
+        result_formats: &[Format],
+    ) -> SqlResult<()> {
+        let bound = self.bound(statement, param_formats, params, result_formats);
+        let kept = bound.and_then(|bound| self.keep_portal(portal, bound));
+        self.noting_failure(kept)
+    }
+
+    fn keep_portal(&mut self, portal: &str, bound: Portal) -> SqlResult<()> {
+        if !portal.is_empty() {
+            if self.portals.contains_key(portal) {
+                return Err(SqlError::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{portal}\" already exists")));
+            }
+            check_count(self.portals.len(), "portals")?;
+        }
+        let savepoints = self.transaction.savepoint_count();
+        self.portals.insert(portal.to_owned(), Portal { savepoints, ..bound });
+        Ok(())
+    }
+
+    /// Completes a Bind whose Execute does not follow at once. As in PostgreSQL, a query locks its tables, is planned
+    /// and takes its snapshot now, but computes no row. A write in an open transaction locks its tables now, but takes
+    /// its snapshot at Execute.
+    pub async fn open_portal(&mut self, name: &str) -> SqlResult<()> {
+        let Some(mut portal) = self.portals.remove(name) else { return Ok(()) };
+        let is_query = match &portal.plan.kind {
+            PlanKind::Key(plan) => !plan.writes(),
+            PlanKind::Query(statement) => statement.is_streamed(),
+            _ => false,
+        };
+        self.begin_statement(&portal.prepared.sql)?;
+        if is_query {
+            self.log_statement(&portal);
+            (portal.is_paged, portal.starts_at_bind) = (true, true);
+            portal.progress = Progress::Running(Box::new(self.start(&mut portal, false).await?));
+        } else if portal.plan.changes_rows() && self.transaction.open().is_some() {
+            let locked = self.lock_named_tables(&portal.prepared).await;
+            self.noting_failure(locked)?;
+        }
+        self.portals.insert(name.to_owned(), portal);
+        Ok(())
+    }
+
+    fn bound(
+        &mut self,
+        statement: &str,
+        param_formats: &[Format],
+        params: Vec<Option<Bytes>>,
+        result_formats: &[Format],
+    ) -> SqlResult<Portal> {
+        let prepared = self.statement(statement)?;
+        if !prepared.plan.ends_transaction() {
+            self.transaction.check()?;
+        }
+        let types = &prepared.plan.param_types;
+        if params.len() != types.len() {
+            return Err(SqlError::new(
+                SqlState::PROTOCOL_VIOLATION,
+                format!(
+                    "bind message supplies {} parameters, but prepared statement \"{statement}\" requires {}",
+                    params.len(),
+                    types.len()
+                ),
+            ));
+        }
+        if param_formats.len() > 1 && param_formats.len() != params.len() {
+            return Err(SqlError::new(
+                SqlState::PROTOCOL_VIOLATION,
+                format!("bind message has {} parameter formats but {} parameters", param_formats.len(), params.len()),
+            ));
+        }
+        let width = prepared.plan.fields.as_ref().map_or(0, |fields| fields.len());
+        if result_formats.len() > 1 && result_formats.len() != width {
+            return Err(SqlError::new(
+                SqlState::PROTOCOL_VIOLATION,
+                format!("bind message has {} result formats but query has {width} columns", result_formats.len()),
+            ));
+        }
+        self.settings.format.now_us = self.now_us();
+        let mut values = Vec::with_capacity(params.len());
+        for (at, (param, pg_type)) in params.into_iter().zip(types).enumerate() {
+            let format = match param_formats {
+                [one] => *one,
+                each => each.get(at).copied().unwrap_or_default(),
+            };
+            let param = param.map(|bytes| crate::recode::parameter(bytes, (*pg_type, format), self.client_encoding()));
+            values.push(match (param.transpose()?, format) {
+                (None, _) => Datum::Null,
+                (Some(bytes), Format::Text) if pg_type.is_named() => {
+                    self.named(text::checked_text(&bytes)?.as_str(), *pg_type)?
+                }
+                (Some(bytes), Format::Text) => text::parse(&bytes, pg_type.plain(), &self.settings.format)?,
+                (Some(bytes), Format::Binary) => {
+                    binary::receive_in_session(&bytes, pg_type.plain(), &self.settings.format)?
+                }
+            });
+        }
+        Ok(Portal { formats: result_formats.to_vec(), ..Portal::new(prepared, values) })
+    }
+
+    /// Resolves an object's name to a value of `regclass` or another OID alias type.
+    pub(crate) fn named(&self, text: &str, pg_type: PgType) -> SqlResult<Datum> {
+        let names = analyzer_catalog::of(pg_type.sql_name(), &self.snapshot())?;
+        values::datum(names.input(pg_type.oid(), text, &self.facts())?, pg_type.plain())
+    }
+
+    /// Handles Describe of a portal: returns its columns with their formats, or `None` for NoData.
+    pub async fn describe_portal(&mut self, name: &str) -> SqlResult<Option<Arc<[Field]>>> {
+        let described = self.portals.get(name).ok_or_else(|| no_portal(name)).map(Portal::fields);
+        self.noting_failure(described)
+    }
+
+    /// Result formats of a portal, for encoding its rows.
+    pub fn portal_formats(&self, name: &str) -> Vec<Format> {
+        self.portals.get(name).map(|portal| portal.formats.clone()).unwrap_or_default()
+    }
+
+    /// Handles Execute. The caller then calls [`Session::next`] until it returns `None`. A `max_rows` of 0 means all
+    /// rows.
+    ///
+    /// `last` is true if the client's next message is Sync, so the caller should read that message first. With `last`,
+    /// a statement outside of a transaction commits within this Execute, and can be retried after a conflict. Without
+    /// it, the statement joins the implicit transaction that [`Session::sync`] commits.
+    pub async fn execute(&mut self, portal: &str, max_rows: u32, last: bool) -> SqlResult<()> {
+        let taken = self.portals.remove(portal);
+        self.begin_statement(taken.as_ref().map_or("", |portal| &portal.prepared.sql))?;
+        let Some(mut taken) = taken else {
+            self.fail(false);
+            return Err(no_portal(portal));
+        };
+        if matches!(taken.progress, Progress::New) {
+            self.log_statement(&taken);
+            taken.is_paged = max_rows > 0;
+            taken.savepoints = self.transaction.savepoint_count();
+            // With a row limit the portal outlives this Execute, so its transaction ends only with Sync.
+            match self.start(&mut taken, last && max_rows == 0).await {
+                Ok(running) => taken.progress = Progress::Running(Box::new(running)),
+                Err(error) => return Err(self.fail_portal(portal, taken, error)),
+            }
+        } else {
+            taken.resumed_rows = Some(0);
+            // A SET since the portal's last Execute may have changed TimeZone or another output format.
+            if let Progress::Running(running) = &mut taken.progress {
+                running.shape = self.with_present_formats(&running.shape);
+            }
+        }
+        let runnable = self.transaction.check().and_then(|()| taken.check_runnable(portal));
+        self.portals.insert(portal.to_owned(), taken);
+        self.noting_failure(runnable)?;
+        self.active = ActiveWork::Portal(portal.to_owned(), (max_rows > 0).then_some(u64::from(max_rows)));
+        Ok(())
+    }
+
+    pub(crate) async fn next_of_portal(&mut self, name: String, mut left: Option<u64>) -> SqlResult<Option<Step>> {
+        if let Some(copy) = &mut self.copy_in
+            && let Some(step) = copy.announce()
+        {
+            self.active = ActiveWork::Portal(name, left);
+            return Ok(Some(step));
+        }
+        let Some(mut portal) = self.portals.remove(&name) else { return Ok(None) };
+        let mut step = match self.advance(&mut portal, &mut left).await {
+            Ok(step) => step,
+            Err(error) => return Err(self.fail_portal(&name, portal, error)),
+        };
+        step.iter_mut().for_each(|step| portal.count_resumed(step));
+        self.portals.insert(name.clone(), portal);
+        if !matches!(step, Some(Step::Done(_) | Step::Suspended | Step::Empty) | None) {
+            self.active = ActiveWork::Portal(name, left);
+        }
+        Ok(step)
+    }
+
+    /// Marks a portal as failed, and returns `error`. In a failed transaction the portal keeps its name until the
+    /// rollback; otherwise it is dropped.
+    fn fail_portal(&mut self, name: &str, portal: Portal, error: SqlError) -> SqlError {
+        if self.status() == TransactionStatus::Failed {
+            self.portals.insert(name.to_owned(), Portal { progress: Progress::Failed, ..portal });
+        }
+        error
+    }
+
+    /// Ends a COPY FROM that has stored all its rows, so that the next response is its command tag.
+    pub(crate) fn end_copy(&mut self, tag: String) {
+        let portal = match &mut self.active {
+            ActiveWork::Portal(name, _) => self.portals.get_mut(name),
+            ActiveWork::Simple(queue) => queue.running_portal(),
+            ActiveWork::Nothing | ActiveWork::Batch(_) => None,
+        };
+        if let Some(portal) = portal
+            && let Progress::Running(running) = &mut portal.progress
+        {
+            running.source = Source::Nothing;
+            running.tag = Tag::Fixed(tag);
+            running.single = false;
+        }
+    }
+
+    /// Handles Close of a prepared statement. An unknown name is not an error.
+    pub fn close_statement(&mut self, name: &str) {
+        self.statements.remove(name);
+    }
+    /// Handles Close of a portal. An unknown name is not an error.
+    pub fn close_portal(&mut self, name: &str) {
+        self.portals.remove(name);
+    }
+
+    /// Handles Sync: commits an implicit transaction, or rolls it back after an error. The caller must report an error
+    /// from this call before ReadyForQuery.
+    pub async fn sync(&mut self) -> SqlResult<()> {
+        self.active = ActiveWork::Nothing;
+        self.copy_in = None;
+        if self.in_block() {
+            return Ok(());
+        }
+        self.hold_cursors().await?;
+        self.commit().await
+    }
+}

@@ -1,0 +1,75 @@
+//! The protocol's FunctionCall message (PostgreSQL manual, 55.2.5), through which libpq and JDBC use large objects.
+
+use bytes::{Buf, Bytes, BytesMut};
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    name::quoted,
+    types::Format,
+};
+
+use crate::session::{Session, Step};
+
+/// The name of the call's statement and portal. It contains a NUL, so no client can name them.
+const NAME: &str = "\0function call";
+
+/// A call of a function by its oid.
+#[derive(Debug)]
+pub struct FunctionCall {
+    /// The function's `pg_proc.oid`.
+    pub function: u32,
+    /// The formats of the arguments: none (all text), one for all, or one for each.
+    pub formats: Vec<Format>,
+    /// The arguments; `None` is NULL.
+    pub arguments: Vec<Option<Bytes>>,
+    /// The format in which the result is wanted.
+    pub result_format: Format,
+}
+
+impl Session {
+    /// Runs a function call like a SELECT of it, and commits unless a transaction block is open. Returns the result as
+    /// FunctionCallResponse holds it: its length, or -1 for NULL, and its bytes.
+    ///
+    /// Fails with 42883 for an unknown oid, with 0A000 for a user-defined function, and with 08P01 for the wrong number
+    /// of arguments.
+    pub async fn function_call(&mut self, call: FunctionCall) -> SqlResult<Bytes> {
+        let result = self.select_function(call).await;
+        self.close_portal(NAME);
+        self.close_statement(NAME);
+        let value = result?;
+        self.sync().await.map(|()| value)
+    }
+
+    async fn select_function(&mut self, call: FunctionCall) -> SqlResult<Bytes> {
+        let FunctionCall { function, formats, arguments, result_format } = call;
+        let (name, types) = match pg::securables::builtin_signature(function) {
+            Some(signature) => signature,
+            None if pg::oids::object_of(function).is_some() => {
+                return Err(SqlError::unsupported("a FunctionCall message for a user-defined function"));
+            }
+            None => {
+                let message = format!("function with OID {function} does not exist");
+                return Err(SqlError::new(SqlState::UNDEFINED_FUNCTION, message));
+            }
+        };
+        if arguments.len() != types.len() {
+            let (given, wanted) = (arguments.len(), types.len());
+            let message = format!("function call message contains {given} arguments but function requires {wanted}");
+            return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, message));
+        }
+        let parameters = Vec::from_iter((1..=types.len()).map(|number| format!("${number}"))).join(", ");
+        self.parse(NAME, &format!("SELECT pg_catalog.{}({parameters})", quoted(name)), types).await?;
+        self.bind(NAME, NAME, &formats, arguments, &[result_format]).await?;
+        self.execute(NAME, 0, true).await?;
+        let mut row = BytesMut::new();
+        while let Some(step) = self.next().await? {
+            if let Step::Rows(batch) = step
+                && !batch.is_empty()
+            {
+                batch.encode_row_in(0, &[result_format], self.client_encoding(), &mut row)?;
+            }
+        }
+        // A row begins with the number of its columns.
+        row.try_get_i16().map_err(|_| SqlError::internal("a function call has no result"))?;
+        Ok(row.freeze())
+    }
+}

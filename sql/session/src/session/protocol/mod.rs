@@ -1,0 +1,13 @@
+//! The messages of PostgreSQL's protocol as a session handles them: statements, portals and their results.
+//!
+//! `server::pgwire` frames the messages.
+
+pub(super) mod batch;
+mod extended;
+pub(super) mod function_call;
+pub(super) mod output;
+pub(super) mod portal;
+mod revalidate;
+pub(super) mod simple;
+mod statement_log;
+pub(super) mod step;

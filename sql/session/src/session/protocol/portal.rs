@@ -1,0 +1,341 @@
+//! Prepared statements and portals.
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, LazyLock},
+};
+
+use catalog::{
+    CatalogSnapshot,
+    error::{SqlError, SqlResult, SqlState},
+    types::{Datum, Format, PgType},
+};
+use syntax::Command;
+
+use super::step::{RowBatch, RowShape, Step};
+use crate::{
+    field::Field,
+    keyplan::{by_index::IndexRead, run::RangeScan},
+    plan::{Analysis, StatementPlan},
+    session::{copy::CopyOut, host::tables::PreparedSource, query::query_portal::QueryRows, utility::UtilityStatement},
+};
+
+/// Maximum number of prepared statements of a session, and also of its portals.
+pub(crate) const MAX_NAMED: usize = 10_000;
+
+/// A prepared statement.
+#[derive(Clone, Debug)]
+pub(crate) struct PreparedStatement {
+    pub sql: String,
+    pub command: Command,
+    /// The parameter types, as declared by the client or inferred at the first planning.
+    pub declared: Vec<PgType>,
+    pub plan: Arc<StatementPlan>,
+    /// The context in which the statement's names were resolved. `None` if it was not analysed, or after DISCARD PLANS.
+    pub analysis: Option<Arc<Analysis>>,
+    /// Whether parsing was skipped, because a cached plan matched the text apart from its literals. `command` is then
+    /// only a placeholder.
+    pub unparsed: bool,
+    /// Whether the statement comes from the simple protocol. If so, replanning may change its result columns, because
+    /// the client has not received a RowDescription in advance.
+    pub simple: bool,
+    /// The data shown in `pg_prepared_statements` or `pg_cursors`; `None` for an unnamed statement.
+    pub named: Option<PreparedSource>,
+    /// The number of characters before `sql` in the message with its PREPARE. As in PostgreSQL, the position of an
+    /// error in a later analysis counts from the start of that message.
+    pub sql_offset: u32,
+    /// The statement to run for [`crate::plan::PlanKind::Utility`].
+    pub utility: Option<Arc<dyn UtilityStatement>>,
+}
+
+impl PreparedStatement {
+    /// Creates an unnamed prepared statement from an existing plan, without parsing its text.
+    pub(crate) fn new(sql: String, plan: Arc<StatementPlan>) -> Self {
+        let (command, declared) = (Command::Empty, Vec::new());
+        PreparedStatement {
+            sql,
+            command,
+            declared,
+            plan,
+            analysis: None,
+            unparsed: false,
+            simple: false,
+            named: None,
+            sql_offset: 0,
+            utility: None,
+        }
+    }
+}
+
+/// The options of DECLARE or OPEN.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CursorOptions {
+    /// `Some(true)` for SCROLL, `Some(false)` for NO SCROLL, and `None` if neither was given.
+    pub scroll: Option<bool>,
+    pub is_binary: bool,
+    /// Whether a PL/pgSQL FOR loop is reading the cursor, which therefore cannot be closed.
+    pub is_pinned: bool,
+}
+
+/// A portal: a prepared statement with bound parameter values, and the state of its execution.
+pub(crate) struct Portal {
+    pub prepared: Arc<PreparedStatement>,
+    pub plan: Arc<StatementPlan>,
+    pub params: Vec<Datum>,
+    pub formats: Vec<Format>,
+    /// The options of DECLARE or OPEN; `None` if the portal is not a cursor.
+    pub cursor: Option<CursorOptions>,
+    pub progress: Progress,
+    pub hold: HoldState,
+    /// Whether the client fetches the result in parts, by FETCH or with a row limit. Rows must then not be computed
+    /// ahead.
+    pub is_paged: bool,
+    /// Whether the portal is started at Bind rather than at its first Execute. It must then use the executor, because a
+    /// key plan (direct key accesses) would already read and lock its rows at Bind.
+    pub starts_at_bind: bool,
+    /// Whether the query has begun to compute rows. If it fails after that, the simple protocol still sends
+    /// RowDescription before the error.
+    pub is_streaming: bool,
+    pub rule_rows: RuleRows,
+    /// For a resumed portal, the number of rows that the current Execute has sent. `None` until the portal is resumed.
+    pub resumed_rows: Option<u64>,
+    /// When the statement started; recorded only while `pg_stat_statements` is collecting statistics.
+    pub started: Option<kv::Instant>,
+    /// The number of savepoints that existed when the portal started. ROLLBACK TO any of them closes the portal.
+    pub savepoints: usize,
+}
+
+/// What becomes of the rows of a SELECT among the actions of rules.
+#[derive(Clone)]
+pub(crate) enum RuleRows {
+    /// They are dropped, because the extended protocol has described the result before the rules were applied.
+    Discarded,
+    /// The client gets them, if there is such a SELECT.
+    Wanted,
+    /// The running statement returns them, with these columns.
+    Returned(Arc<[Field]>),
+}
+
+/// The WITH HOLD state of a cursor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HoldState {
+    /// The cursor was not declared WITH HOLD, so it ends with its transaction.
+    No,
+    /// The cursor was declared WITH HOLD, and its transaction is still open.
+    Wanted,
+    /// The cursor's remaining rows are stored, and its transaction is about to commit.
+    Stored,
+    /// The cursor's remaining rows are stored, and it has outlived its transaction.
+    Done,
+}
+
+pub(crate) enum Progress {
+    New,
+    Running(Box<RunningStatement>),
+    /// The statement has completed. Another Execute repeats this command tag.
+    Done(String),
+    /// The statement has failed.
+    Failed,
+}
+
+impl Portal {
+    /// Creates a portal that has not started, with results in text format.
+    pub(crate) fn new(prepared: Arc<PreparedStatement>, params: Vec<Datum>) -> Self {
+        Portal {
+            plan: Arc::clone(&prepared.plan),
+            rule_rows: if prepared.simple { RuleRows::Wanted } else { RuleRows::Discarded },
+            prepared,
+            params,
+            formats: Vec::new(),
+            cursor: None,
+            progress: Progress::New,
+
+            hold: HoldState::No,
+            is_paged: false,
+            starts_at_bind: false,
+            is_streaming: false,
+            resumed_rows: None,
+            started: None,
+            savepoints: 0,
+        }
+    }
+    /// Returns whether the portal still has to read rows of a table with one of these storage ids (key prefixes).
+    pub(crate) fn still_reads(&self, storage_ids: &[u32], catalog: &CatalogSnapshot) -> bool {
+        let is_reading = matches!(&self.progress, Progress::Running(running) if running.is_reading());
+        let mut tables = self.plan.tables.iter().filter_map(|(id, _)| catalog.by_id(*id));
+        is_reading && tables.any(|table| storage_ids.contains(&table.storage_id))
+    }
+    /// Returns whether the portal's running query may lock rows before they are fetched.
+    pub(crate) fn may_lock_ahead(&self) -> bool {
+        let Progress::Running(running) = &self.progress else { return false };
+        let Source::Query(source) = &running.source else { return false };
+        self.plan.locks_rows() && source.running.as_ref().is_some_and(|query| query.executor.plan().may_lock_ahead())
+    }
+    /// Returns the portal's row source, if it has started in the executor.
+    pub(crate) fn query_rows(&mut self) -> Option<&mut QueryRows> {
+        let Progress::Running(running) = &mut self.progress else { return None };
+        if let Source::Query(rows) = &mut running.source { Some(rows) } else { None }
+    }
+
+    /// Returns whether the portal is a cursor that can go back.
+    pub(crate) fn is_scrollable(&self) -> bool {
+        let Progress::Running(running) = &self.progress else { return false };
+        matches!(&running.source, Source::Query(source) if source.rows.is_scrollable())
+    }
+
+    /// Adjusts the command tag of a resumed portal: as in PostgreSQL, it counts only the rows of the last Execute.
+    pub(crate) fn count_resumed(&mut self, step: &mut Step) {
+        match (step, &mut self.resumed_rows) {
+            (Step::Rows(batch), Some(rows)) => *rows += batch.len() as u64,
+            (Step::Done(tag), Some(rows)) if tag.ends_with(|last: char| last.is_ascii_digit()) => {
+                *tag = format!("{}{rows}", tag.trim_end_matches(|last: char| last.is_ascii_digit()));
+            }
+            _ => {}
+        }
+    }
+
+    /// Fails with 55000 if the portal's query has failed, or if its statement returns no rows and has already run.
+    pub(crate) fn check_runnable(&self, name: &str) -> SqlResult<()> {
+        let has_ended = match &self.progress {
+            Progress::Done(tag) => self.plan.fields.is_none() && !tag.is_empty(),
+            other => matches!(other, Progress::Failed),
+        };
+        if has_ended {
+            let message = format!("portal \"{name}\" cannot be run");
+            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        Ok(())
+    }
+
+    /// The result's columns with the formats the client asked for.
+    pub(crate) fn fields(&self) -> Option<Arc<[Field]>> {
+        let fields = match &self.rule_rows {
+            RuleRows::Returned(fields) => fields,
+            RuleRows::Discarded | RuleRows::Wanted => self.plan.fields.as_ref()?,
+        };
+        if self.formats.iter().all(|format| *format == Format::Text) {
+            return Some(Arc::clone(fields));
+        }
+        let field = |(at, field): (usize, &Field)| {
+            let format = match self.formats.as_slice() {
+                [one] => *one,
+                each => each.get(at).copied().unwrap_or_default(),
+            };
+            Field { format, ..field.clone() }
+        };
+        Some(fields.iter().enumerate().map(field).collect())
+    }
+}
+
+/// Where a running statement's rows come from.
+pub(crate) enum Source {
+    Nothing,
+    Range(Box<RangeScan>),
+    Index(Box<IndexRead>),
+    Query(Box<QueryRows>),
+    CopyOut(Box<CopyOut>),
+    /// The client sends rows.
+    CopyIn,
+    /// The rows of a FETCH: the cursor's name, and the number of rows still to read (negative for a backward FETCH).
+    Cursor {
+        name: String,
+        left: i64,
+    },
+}
+
+/// The command tag for CommandComplete.
+pub(crate) enum Tag {
+    /// The tag `SELECT n`, where n is the number of rows sent.
+    Select,
+    /// The tag `FETCH n`, where n is the number of rows sent.
+    Fetch,
+    Fixed(String),
+    /// No tag: the statement is empty, and the client gets EmptyQueryResponse.
+    Empty,
+}
+
+/// A statement that has started.
+pub struct RunningStatement {
+    pub(crate) shape: Arc<RowShape>,
+    pub(crate) ready: VecDeque<RowBatch>,
+    pub(crate) source: Source,
+    /// `source` has no more rows for this statement.
+    pub(crate) is_drained: bool,
+    pub(crate) tag: Tag,
+    pub(crate) sent: u64,
+    /// Whether the statement is a transaction of its own, which ends when the statement does.
+    pub(crate) single: bool,
+}
+
+impl RunningStatement {
+    /// Creates a completed statement without rows, with this command tag.
+    pub(crate) fn done(tag: impl Into<String>) -> Self {
+        Self::with_tag(Tag::Fixed(tag.into()))
+    }
+    pub(crate) fn with_tag(tag: Tag) -> Self {
+        static NO_COLUMNS: LazyLock<Arc<RowShape>> =
+            LazyLock::new(|| Arc::new(RowShape { types: Vec::new(), settings: Default::default() }));
+        RunningStatement::new(Arc::clone(&NO_COLUMNS), tag)
+    }
+
+    pub(crate) fn new(shape: Arc<RowShape>, tag: Tag) -> Self {
+        RunningStatement {
+            shape,
+            ready: VecDeque::new(),
+            source: Source::Nothing,
+            is_drained: false,
+            tag,
+            sent: 0,
+            single: false,
+        }
+    }
+    /// Returns whether the statement still has rows to read from its tables.
+    pub(crate) fn is_reading(&self) -> bool {
+        match &self.source {
+            Source::Query(rows) => rows.running.is_some(),
+            source => !matches!(source, Source::Nothing),
+        }
+    }
+
+    /// Returns the number of rows that a completed INSERT has written, taken from its command tag.
+    pub(crate) fn inserted(&self) -> SqlResult<u64> {
+        let count = match &self.tag {
+            Tag::Fixed(tag) => tag.strip_prefix("INSERT 0 ").and_then(|count| count.parse().ok()),
+            _ => None,
+        };
+        count.ok_or_else(|| SqlError::internal("an INSERT without a count"))
+    }
+    /// Returns the text of CommandComplete; `None` for an empty query.
+    pub(crate) fn tag(&self) -> Option<String> {
+        match &self.tag {
+            Tag::Select => Some(["SELECT ", itoa::Buffer::new().format(self.sent)].concat()),
+            Tag::Fetch => Some(format!("FETCH {}", self.sent)),
+            Tag::Fixed(tag) => Some(tag.clone()),
+            Tag::Empty => None,
+        }
+    }
+}
+
+/// Returns error 26000 for an unknown prepared statement.
+pub(crate) fn no_statement(name: &str) -> SqlError {
+    let message = if name.is_empty() {
+        "unnamed prepared statement does not exist".to_owned()
+    } else {
+        format!("prepared statement \"{name}\" does not exist")
+    };
+    SqlError::new(SqlState::INVALID_SQL_STATEMENT_NAME, message)
+}
+
+/// Returns error 34000 for an unknown portal.
+pub(crate) fn no_portal(name: &str) -> SqlError {
+    SqlError::new(SqlState::INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist"))
+}
+
+/// Fails with 53400 if `count` has reached `MAX_NAMED`. `what` is "prepared statements" or "portals", for the message.
+pub(crate) fn check_count(count: usize, what: &str) -> SqlResult<()> {
+    if count < MAX_NAMED {
+        return Ok(());
+    }
+    Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, format!("a session has at most {MAX_NAMED} {what}"))
+        .with_hint("Close those that are not used any more."))
+}

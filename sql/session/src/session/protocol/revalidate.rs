@@ -1,0 +1,169 @@
+//! Replans prepared statements and portals when the catalog, the search path or the user changes.
+//!
+//! A statement is replanned after any catalog change that may affect it. As in PostgreSQL, its names and literals keep
+//! their original meaning, unless the change invalidates the statement's [`Analysis`]. A portal keeps the search path
+//! that was in effect at its Bind or DECLARE.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot,
+    error::{SqlError, SqlResult, SqlState},
+    snapshot::SearchPathAndRole,
+};
+use syntax::{Command, parse_one};
+
+use super::portal::{Portal, PreparedStatement, no_statement};
+use crate::{
+    keyplan::KeyPlan,
+    plan::{Analysis, PlanKind, PlanOptions, QueryStatement, StatementPlan},
+    session::Session,
+};
+
+/// Returns `catalog` as seen with the search path that was in effect at the portal's Bind or DECLARE.
+fn portal_catalog(portal: &Portal, catalog: &Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
+    match portal.prepared.analysis.as_ref().map(|analysis| analysis.catalog.searched()) {
+        Some(own) if !own.has_same_path(catalog.searched()) => {
+            Arc::new(catalog.seen_from(SearchPathAndRole { actor: catalog.searched().actor, ..own.clone() }))
+        }
+        _ => Arc::clone(catalog),
+    }
+}
+
+/// After ALTER TYPE … RENAME VALUE, returns a prepared statement's text with the new enum labels in its literals.
+/// Returns `None` if no label was renamed, or if the statement must be reanalysed anyway.
+fn with_renamed_labels(prepared: &PreparedStatement, now: &CatalogSnapshot) -> Option<String> {
+    let Analysis { catalog: before, facts } = &**prepared.analysis.as_ref()?;
+    if before.of_kind(pg::ObjectKind::Type).all(|known| now.object(known.id) == Some(known))
+        || now.invalidates_beside_labels(before, prepared.plan.dependencies())
+    {
+        return None;
+    }
+    let original = QueryStatement::analyze(&prepared.sql, before, &prepared.declared, facts).ok()?;
+    let statements = Vec::from_iter(original.queries.iter().map(|query| query.statement()));
+    let names = catalog::analyzer_catalog::of(&prepared.sql, now).ok()?;
+    pg::Statement::with_renamed_labels(&statements, &prepared.sql, &names, facts).ok()?
+}
+
+impl Session {
+    /// Returns the prepared statement with this name, replanned if the search path has changed since it was analysed.
+    /// Fails with 26000 if there is none.
+    pub(crate) fn statement(&mut self, name: &str) -> SqlResult<Arc<PreparedStatement>> {
+        let prepared = Arc::clone(self.statements.get(name).ok_or_else(|| no_statement(name))?);
+        if !matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
+            return Ok(prepared);
+        }
+        let snapshot = self.snapshot();
+        match &prepared.analysis {
+            Some(analysis) if analysis.catalog.searched().has_same_path(snapshot.searched()) => Ok(prepared),
+            _ => self.transaction.check().and_then(|()| self.replan(&prepared, snapshot)),
+        }
+    }
+
+    /// Runs DISCARD PLANS: each prepared statement will be analysed again at its next use.
+    pub(crate) fn discard_plans(&mut self) {
+        self.statements.values_mut().for_each(|prepared| Arc::make_mut(prepared).analysis = None);
+    }
+
+    /// Replans the portal's statement if its plan is not valid for `snapshot` and its user.
+    pub(crate) fn revalidate(&mut self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
+        if portal.plan.is_valid(snapshot) {
+            return Ok(());
+        }
+        if portal.prepared.unparsed {
+            return self.replan_by_shape(portal, snapshot);
+        }
+        let snapshot = portal_catalog(portal, snapshot);
+        portal.plan = Arc::clone(&self.replan(&portal.prepared, snapshot)?.plan);
+        Ok(())
+    }
+
+    /// Replans a portal for the executor if its key plan (direct key accesses) cannot be used. That is the case if:
+    ///
+    /// - the plan's index is newer than the transaction's snapshot,
+    /// - a lookup by key could miss rows that the snapshot sees, for example after a table rewrite, or
+    /// - the portal is started at Bind ([`Portal::starts_at_bind`]).
+    pub(crate) fn fit_key_plan_to_snapshot(
+        &mut self,
+        portal: &mut Portal,
+        catalog: &Arc<CatalogSnapshot>,
+    ) -> SqlResult<()> {
+        let PlanKind::Key(plan) = &portal.plan.kind else { return Ok(()) };
+        if portal.starts_at_bind {
+            return self.replace_key_plan(portal, catalog, None);
+        }
+        let Some(open) = self.transaction.open().filter(|_| portal.plan.as_of.is_none()) else { return Ok(()) };
+        let Some(read_ts) = open.fixed_snapshot().filter(|_| !matches!(**plan, KeyPlan::Insert(_))) else {
+            return Ok(());
+        };
+        let table = &plan.target().table;
+        let is_newer =
+            plan.index().is_some_and(|index| catalog.is_index_newer((table.id, index.descriptor.id), Some(read_ts)));
+        match is_newer || self.may_have_dead_rows(std::slice::from_ref(table), catalog) {
+            true => self.replace_key_plan(portal, catalog, None),
+            false => Ok(()),
+        }
+    }
+
+    /// Replaces a portal's key plan (direct key accesses) with a plan for the executor. `refusal` is the error with
+    /// which the key plan failed, if any.
+    pub(crate) fn replace_key_plan(
+        &mut self,
+        portal: &mut Portal,
+        catalog: &Arc<CatalogSnapshot>,
+        refusal: Option<SqlError>,
+    ) -> SqlResult<()> {
+        let (prepared, catalog) = (&portal.prepared, portal_catalog(portal, catalog));
+        let sql = if let Command::AsOf(_, _, text) = &prepared.command { text } else { &*prepared.sql };
+        let options = PlanOptions { declared: &prepared.declared, facts: &self.facts_in(Arc::clone(&catalog)) };
+        let plan = self.node.planner.analyze(sql, &catalog, options, refusal)?;
+        portal.plan = Arc::new(StatementPlan { as_of: portal.plan.as_of.clone(), ..plan });
+        if prepared.unparsed {
+            // The cached plan took the statement's literals as parameters. The new plan contains them as constants.
+            portal.params.clear();
+        }
+        Ok(())
+    }
+
+    /// Replans a simple-protocol statement that was found in the cache by its text without literals.
+    fn replan_by_shape(&self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
+        let (sql, options) = (&portal.prepared.sql, PlanOptions { declared: &[], facts: &self.facts() });
+        portal.plan = Arc::new(self.node.planner.plan(sql, &parse_one(sql)?, snapshot, options)?);
+        portal.params.clear();
+        Ok(())
+    }
+
+    /// Replans a prepared statement, and updates it in the session's list. Fails with 0A000 if its result columns or
+    /// parameter types would change.
+    fn replan(
+        &mut self,
+        prepared: &Arc<PreparedStatement>,
+        snapshot: Arc<CatalogSnapshot>,
+    ) -> SqlResult<Arc<PreparedStatement>> {
+        let (used, now) = (prepared.plan.dependencies(), self.facts_in(Arc::clone(&snapshot)));
+        let renamed = with_renamed_labels(prepared, &snapshot);
+        let is_valid = |analysis: &Arc<Analysis>| renamed.is_some() || !snapshot.invalidates(&analysis.catalog, &used);
+        let valid = prepared.analysis.clone().filter(is_valid);
+        let analysis =
+            valid.unwrap_or_else(|| Arc::new(Analysis { catalog: Arc::clone(&snapshot), facts: now.clone() }));
+        let version = snapshot.plan_version();
+        let catalog = snapshot.without_later_namesakes(&analysis.catalog, &used).map_or(snapshot, Arc::new);
+        let facts = pg::SessionSnapshot { user: now.user, ..analysis.facts.clone() };
+        let options = PlanOptions { declared: &prepared.declared, facts: &facts };
+        let plan = match &renamed {
+            Some(sql) => self.node.planner.analyze(sql, &catalog, options, None),
+            None => self.node.planner.plan(&prepared.sql, &prepared.command, &catalog, options),
+        };
+        let plan = plan.map_err(|error| error.shifted(prepared.sql_offset))?;
+        if !(prepared.simple || plan.same_result(&prepared.plan)) || plan.param_types != prepared.plan.param_types {
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type"));
+        }
+        let plan = Arc::new(StatementPlan { version, ..plan });
+        let replanned =
+            Arc::new(PreparedStatement { plan, analysis: Some(analysis), ..PreparedStatement::clone(prepared) });
+        if let Some(kept) = self.statements.values_mut().find(|kept| Arc::ptr_eq(kept, prepared)) {
+            *kept = Arc::clone(&replanned);
+        }
+        Ok(replanned)
+    }
+}

@@ -1,0 +1,256 @@
+//! The simple query protocol: runs the statements of a Query message, each in its own portal.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use catalog::error::{SqlError, SqlResult};
+use gateway::thread::yield_now;
+use syntax::{Command, check_no_parameters, split};
+
+use super::{
+    batch::Batch,
+    portal::{Portal, PreparedStatement, Progress},
+};
+use crate::session::{
+    ActiveWork, Session, Step,
+    transaction::State,
+    utility::{self, ClassifiedStatement},
+};
+
+/// After this many statements of one message the session yields to other tasks, since statements may finish without
+/// ever waiting.
+const STATEMENTS_AT_ONCE: usize = 64;
+
+/// The execution state of a Query message.
+pub struct Queue {
+    /// Statements that have not started.
+    rest: VecDeque<SimpleStatement>,
+    /// Whether the message has only one statement. Outside of a transaction, that is a transaction of its own.
+    single: bool,
+    running: Option<Portal>,
+    /// Whether the RowDescription of the running statement has been sent.
+    described: bool,
+    /// The number of statements started so far.
+    begun: usize,
+    /// A statement's error that is held back until the client has been sent the statement's RowDescription.
+    failure: Option<SqlError>,
+}
+
+/// One statement of a Query message.
+#[derive(Clone)]
+pub(crate) struct SimpleStatement {
+    sql: String,
+    pub(crate) read: ClassifiedStatement,
+    /// The number of characters before the statement in its message, for error positions.
+    before: u32,
+}
+
+impl Queue {
+    /// Creates the queue of a Query message's statements, none of which has started.
+    pub(crate) fn of(statements: impl IntoIterator<Item = SimpleStatement>) -> Self {
+        let rest: VecDeque<SimpleStatement> = statements.into_iter().collect();
+        let single = rest.len() == 1;
+        Queue { rest, single, running: None, described: false, begun: 0, failure: None }
+    }
+
+    pub(crate) fn running_portal(&mut self) -> Option<&mut Portal> {
+        self.running.as_mut()
+    }
+}
+
+/// A statement without the blanks around it and the semicolons at its end.
+fn trimmed(sql: &str) -> &str {
+    sql.trim_ascii_start().trim_end_matches(|letter: char| letter == ';' || letter.is_ascii_whitespace())
+}
+
+impl Session {
+    /// Handles a Query message. The caller then calls [`Session::next`] until it returns `None`. After an error the
+    /// remaining statements are skipped.
+    pub async fn simple(&mut self, sql: &str) -> SqlResult<()> {
+        self.begin_statement(sql)?;
+        self.portals.remove("");
+        if let Some(portal) = self.known(sql) {
+            let queue = Queue {
+                rest: VecDeque::new(),
+                single: true,
+                running: Some(portal),
+                described: false,
+                begun: 0,
+                failure: None,
+            };
+            self.active = ActiveWork::Simple(Box::new(queue));
+            return Ok(());
+        }
+        let queue = self.parsed(sql);
+        if queue.is_err() {
+            self.transaction.message_us = None;
+            self.fail(false);
+        }
+        let queue = Box::new(queue?);
+        let idle = matches!(self.transaction.state, State::Idle);
+        let statements = if idle && !queue.single { queue.rest.iter().cloned().collect() } else { Vec::new() };
+        self.active = match Batch::new(queue, statements) {
+            Ok(batch) => ActiveWork::Batch(batch),
+            Err(queue) => ActiveWork::Simple(queue),
+        };
+        Ok(())
+    }
+
+    /// Looks up a Query message's text in the gateway's statement cache, and returns a portal for it without parsing.
+    /// Only texts with a single statement are cached.
+    fn known(&mut self, sql: &str) -> Option<Portal> {
+        self.transaction.check().ok()?;
+        let (sql, catalog, planner) = (trimmed(sql), self.snapshot(), &self.node.planner);
+        let scope = self.cache_scope(&catalog);
+        let (plan, params) = planner.find_shape(sql, scope).or_else(|| {
+            let (plan, ..) = planner.find_text(sql, &[], scope)?;
+            plan.param_types.is_empty().then_some((plan, Vec::new()))
+        })?;
+        Some(Portal::new(
+            Arc::new(PreparedStatement {
+                unparsed: true,
+                simple: true,
+                ..PreparedStatement::new(sql.to_owned(), plan)
+            }),
+            params,
+        ))
+    }
+
+    fn parsed(&mut self, sql: &str) -> SqlResult<Queue> {
+        let texts = split(sql);
+        let mut rest = VecDeque::with_capacity(texts.len());
+        let (mut at, mut characters) = (0, 0);
+        for text in &texts {
+            // Error positions count from the start of the whole message.
+            let begin = text.as_ptr() as usize - sql.as_ptr() as usize;
+            characters += sql[at..begin].chars().count();
+            at = begin;
+            let before = u32::try_from(characters).unwrap_or(0);
+            let read = utility::read(text, &self.backend.database.name).map_err(|error| {
+                let ended = sql[begin + text.len()..].starts_with(';');
+                let error = if ended { error.before_semicolon(text) } else { error };
+                error.shifted(before)
+            })?;
+            rest.push_back(SimpleStatement { sql: (*text).to_owned(), read, before });
+        }
+        if rest.is_empty() {
+            rest.push_back(SimpleStatement {
+                sql: String::new(),
+                read: ClassifiedStatement::Command(Command::Empty),
+                before: 0,
+            });
+        }
+        Ok(Queue::of(rest))
+    }
+
+    pub(crate) async fn next_of_queue(&mut self, mut queue: Box<Queue>) -> SqlResult<Option<Step>> {
+        queue.failure.take().map_or(Ok(()), Err)?;
+        loop {
+            if let Some(copy) = &mut self.copy_in
+                && let Some(step) = copy.announce()
+            {
+                self.active = ActiveWork::Simple(queue);
+                return Ok(Some(step));
+            }
+            let Some(mut portal) = queue.running.take() else {
+                match self.next_statement(&mut queue).await? {
+                    true => continue,
+                    false => return Ok(None),
+                }
+            };
+            if matches!(portal.progress, Progress::New) {
+                self.log_statement(&portal);
+                let running = match self.start(&mut portal, queue.single).await {
+                    Err(error)
+                        if portal.is_streaming
+                            && let Some(fields) = portal.fields() =>
+                    {
+                        queue.failure = Some(error);
+                        self.active = ActiveWork::Simple(queue);
+                        return Ok(Some(Step::Fields(fields)));
+                    }
+                    started => started?,
+                };
+                portal.progress = Progress::Running(Box::new(running));
+                queue.described = false;
+                queue.running = Some(portal);
+                continue;
+            }
+            if !queue.described {
+                queue.described = true;
+                if let Some(fields) = portal.fields() {
+                    queue.running = Some(portal);
+                    self.active = ActiveWork::Simple(queue);
+                    return Ok(Some(Step::Fields(fields)));
+                }
+            }
+            let step = self.advance(&mut portal, &mut None).await?;
+            match step {
+                Some(Step::Done(_) | Step::Empty) => {}
+                _ => queue.running = Some(portal),
+            }
+            self.active = ActiveWork::Simple(queue);
+            return Ok(step);
+        }
+    }
+
+    /// Plans the message's next statement. If none is left, commits the implicit transaction and returns `false`.
+    async fn next_statement(&mut self, queue: &mut Queue) -> SqlResult<bool> {
+        let Some(SimpleStatement { sql, read, before }) = queue.rest.pop_front() else {
+            if !self.in_block() {
+                self.hold_cursors().await?;
+                self.commit().await?;
+            }
+            return Ok(false);
+        };
+        queue.begun += 1;
+        if queue.begun.is_multiple_of(STATEMENTS_AT_ONCE) {
+            yield_now().await;
+        }
+        // PREPARE and function definitions may contain `$n`, which get their values later.
+        let has_own = match &read {
+            ClassifiedStatement::Command(command) => matches!(command, Command::Prepare(_) | Command::Define(_)),
+            ClassifiedStatement::Utility(statement) => statement.has_own_parameters(),
+        };
+        let checked = if has_own { Ok(()) } else { check_no_parameters(&sql) };
+        let planned = checked.and_then(|()| self.prepare_read(sql, read, Vec::new()));
+        let prepared = match planned {
+            Ok(prepared) => Arc::new(PreparedStatement { simple: true, ..prepared }),
+            Err(error) => {
+                self.fail(queue.single);
+                return Err(error.shifted(before));
+            }
+        };
+        if let Some(analysis) = prepared.analysis.as_ref().filter(|_| queue.single) {
+            let (sql, planner, scope) =
+                (trimmed(&prepared.sql), &self.node.planner, self.cache_scope(&analysis.catalog));
+            planner.offer_shape(sql, &prepared.plan, analysis, scope);
+            planner.offer_text((sql, &prepared.command), &[], &prepared.plan, analysis, scope);
+        }
+        let formats = self.simple_formats(&prepared.command);
+        queue.running = Some(Portal { formats, ..Portal::new(prepared, Vec::new()) });
+        Ok(true)
+    }
+
+    /// Returns whether the session is in an explicit transaction block.
+    pub(crate) fn in_block(&self) -> bool {
+        match &self.transaction.state {
+            State::Idle => false,
+            State::Open(open) => open.explicit,
+            State::Failed { explicit, .. } => *explicit,
+        }
+    }
+
+    /// Returns whether the running statement is one of several in a Query message. Outside of an explicit transaction
+    /// block, these form an implicit one (PostgreSQL manual, 55.2.2.1).
+    pub(crate) fn in_implicit_block(&self) -> bool {
+        split(&self.backend.current_query()).len() > 1
+    }
+
+    /// Rolls back the implicit transaction after an error in a Query message.
+    pub(crate) fn end_implicit(&mut self) {
+        if !self.in_block() {
+            self.end_portals();
+            self.rollback();
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Logs a session's logins, statements and durations, according to settings such as `log_statement`.
+
+use std::{fmt::Write, time::Duration};
+
+use catalog::{
+    error::SqlError,
+    types::{Datum, PgType, text},
+};
+use gateway::backend::SQL_LOG;
+use sqlparser::ast::Statement;
+use syntax::{Command, identifier::relation_name, split};
+
+use super::portal::{Portal, PreparedStatement};
+use crate::{
+    plan::PlanKind,
+    session::{Session, settings::log_settings::LogClass},
+};
+
+/// Logs a line with the fields that identify the session.
+macro_rules! sql_log {
+    ($session:expr, $($fields:tt)+) => {{
+        let backend = &$session.backend;
+        tracing::info!(target: SQL_LOG, pid = backend.pid, user = backend.user, database = backend.database.name, $($fields)+)
+    }};
+}
+
+impl Session {
+    /// Applies the values of ALTER SYSTEM to the session, if they have changed since its last statement.
+    pub(crate) fn reload_system_settings(&mut self) {
+        if let Some(changes) = self.settings.reload(self.catalog.current().roles()) {
+            self.changes.extend(changes);
+            // The search path may have changed.
+            self.schema_changes += 1;
+        }
+    }
+
+    /// Logs the login for `log_connections`. `transport` is "TLS" or "plain".
+    pub fn log_connection(&self, client: &str, transport: &str) {
+        if self.settings.is_on("log_connections") {
+            let application_name = self.settings.show("application_name").unwrap_or_default();
+            sql_log!(self, client, transport, application_name, "connection authorized");
+        }
+    }
+
+    /// Logs the end of the session for `log_disconnections`.
+    pub(crate) fn log_disconnection(&self) {
+        if self.settings.is_on("log_disconnections") {
+            let session_ms = self.gateway.now_us().saturating_sub(self.backend.started_us) / 1000;
+            sql_log!(self, session_ms, "disconnection");
+        }
+    }
+
+    /// Logs a replication command for `log_replication_commands`.
+    pub(crate) fn log_replication_command(&self, command: &str) {
+        if self.settings.is_on("log_replication_commands") {
+            sql_log!(self, command, "received replication command");
+        }
+    }
+
+    /// The fraction of this session's statements that should be traced, 0 to 1.
+    pub fn trace_sample_rate(&self) -> f64 {
+        self.settings.typed.log.trace_sample_rate
+    }
+
+    /// The running statement as `pg_stat_activity` shows it: cut short, and without passwords.
+    pub fn statement_text(&self) -> String {
+        String::from_utf8_lossy(&self.backend.label()).into_owned()
+    }
+
+    /// Logs a client's statement before it starts, if `log_statement` covers it.
+    pub(crate) fn log_statement(&self, portal: &Portal) {
+        let setting = self.settings.typed.log.statement;
+        if setting != LogClass::None && self.log_class(&portal.prepared) <= setting {
+            let (statement, parameters) = (pg::without_passwords(&portal.prepared.sql).trim(), self.parameters(portal));
+            let prepare = self.executed_by(&portal.prepared).map(|executed| executed.sql.as_str());
+            sql_log!(self, statement, parameters, prepare, "statement");
+        }
+    }
+
+    /// Logs a finished Query or Execute message with its duration `elapsed`. The text is included if the message was
+    /// slow, or if it failed while `log_statement` is on.
+    ///
+    /// `portal` is the portal name of an Execute message.
+    pub fn log_duration(&self, portal: Option<&str>, elapsed: Duration, error: Option<&SqlError>) {
+        let settings = &self.settings.typed.log;
+        let duration_ms = elapsed.as_micros() as f64 / 1000.0;
+        let is_slow = settings.min_duration.is_some_and(|limit| elapsed >= limit);
+        if !(is_slow || (error.is_some() && settings.statement != LogClass::None)) {
+            if settings.duration {
+                sql_log!(self, duration_ms, "duration");
+            }
+            return;
+        }
+        let query = self.backend.current_query();
+        let statements = split(&query).into_iter().map(|statement| pg::without_passwords(statement).trim());
+        let statement = Vec::from_iter(statements).join("; ");
+        let parameters = portal.and_then(|name| self.parameters(self.portals.get(name)?));
+        match error {
+            Some(error) => {
+                sql_log!(self, duration_ms, sqlstate = error.sqlstate.0, statement, parameters, "statement failed")
+            }
+            None => sql_log!(self, duration_ms, statement, parameters, "duration"),
+        }
+    }
+
+    /// Classifies a statement as PostgreSQL's `GetCommandLogLevel` does.
+    fn log_class(&self, prepared: &PreparedStatement) -> LogClass {
+        let of_rows = |changes_rows| if changes_rows { LogClass::Mod } else { LogClass::All };
+        match &prepared.plan.kind {
+            PlanKind::Key(_) | PlanKind::Query(_) => of_rows(prepared.plan.changes_rows()),
+            PlanKind::Copy(copy) => of_rows(copy.what.from),
+            PlanKind::Define(_) | PlanKind::CreateAs(_) => LogClass::Ddl,
+            PlanKind::Utility => prepared.utility.as_ref().map_or(LogClass::Ddl, |utility| utility.log_class()),
+            PlanKind::Explain(explain) if explain.options.analyze => match explain.inner.command {
+                Command::CreateAs(_) => LogClass::Ddl,
+                // The statement under EXPLAIN ANALYZE is not planned yet, so assume that it modifies rows.
+                _ => LogClass::Mod,
+            },
+            PlanKind::Command(_) => {
+                of_rows(self.executed_by(prepared).is_some_and(|executed| executed.plan.changes_rows()))
+            }
+            PlanKind::Explain(_)
+            | PlanKind::Empty
+            | PlanKind::Declare(_)
+            | PlanKind::Prepare(_)
+            | PlanKind::Fetch(_) => LogClass::All,
+        }
+    }
+
+    /// Returns the prepared statement that an EXECUTE names; `None` for any other statement.
+    fn executed_by(&self, prepared: &PreparedStatement) -> Option<&PreparedStatement> {
+        let PlanKind::Command(command) = &prepared.plan.kind else { return None };
+        let Statement::Execute { name: Some(name), .. } = &**command else { return None };
+        self.statements.get(&relation_name(name).ok()?.name).map(|executed| &**executed)
+    }
+
+    /// Formats the parameters of a Bind message as `$1 = 'x', $2 = NULL`; `None` if there are none, or they are not logged.
+    fn parameters(&self, portal: &Portal) -> Option<String> {
+        let limit = self.settings.typed.log.parameter_max_length.unwrap_or(usize::MAX);
+        // Do not log the parameters of a simple-protocol statement: they are only its own literals.
+        if portal.prepared.simple || portal.params.is_empty() || limit == 0 {
+            return None;
+        }
+        let shown = |datum: &Datum, pg_type: PgType| {
+            if datum.is_null() {
+                return "NULL".to_owned();
+            }
+            let mut value = String::new();
+            text::format(datum, pg_type.plain(), &self.settings.format, &mut value);
+            let head = &value[..value.floor_char_boundary(limit)];
+            format!("'{}{}'", head.replace('\'', "''"), if head.len() < value.len() { "..." } else { "" })
+        };
+        let mut all = String::new();
+        for ((datum, pg_type), number) in portal.params.iter().zip(&portal.prepared.plan.param_types).zip(1..) {
+            let _ = write!(all, "{}${number} = {}", if number > 1 { ", " } else { "" }, shown(datum, *pg_type));
+        }
+        Some(all)
+    }
+}

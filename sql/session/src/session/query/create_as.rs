@@ -1,0 +1,215 @@
+//! Runs CREATE TABLE AS and SELECT INTO. The table is created and filled in one transaction.
+
+use std::sync::Arc;
+
+use catalog::{
+    access::{Class, Securable},
+    error::{SqlError, SqlResult},
+    role::{acl, protection::Protection},
+    types::{Datum, PgType},
+};
+use ddl::{table::materialized::Change, type_name};
+use futures::future::BoxFuture;
+use pg::ddl::{AlterAction, AlterTable, ColumnDefinition, CreateTable, CreateTableAs, Ddl, RelationName};
+use sqlparser::ast::Statement;
+use syntax::{Command, parse_one};
+
+use crate::session::{
+    Session,
+    protocol::portal::{Portal, RunningStatement},
+    utility::command::SchemaStatement,
+};
+
+/// The outcome of CREATE TABLE AS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CreateAsOutcome {
+    /// The table already existed, and IF NOT EXISTS skipped the statement.
+    Nothing,
+    /// The table was created WITH NO DATA.
+    Empty,
+    /// The table was created with this many rows.
+    Filled(u64),
+}
+
+impl Session {
+    /// Runs CREATE TABLE AS. `single` means that it is alone in its message and outside of a transaction.
+    pub(crate) fn create_as<'a>(
+        &'a mut self,
+        create: &'a CreateTableAs,
+        (types, params): (&'a [PgType], &'a [Datum]),
+        single: bool,
+    ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            self.open(false)?;
+            self.admit_write("CREATE TABLE AS", false)?;
+            let (create, types, params) = self.resolve_execute(create, (types, params)).await?;
+            let made = self.make_and_fill(&create, (&types, &params), false).await?;
+            if single {
+                self.commit().await?;
+            }
+            Ok(RunningStatement::done(match made {
+                CreateAsOutcome::Filled(count) => format!("SELECT {count}"),
+                CreateAsOutcome::Nothing | CreateAsOutcome::Empty => "CREATE TABLE AS".to_owned(),
+            }))
+        })
+    }
+
+    /// Creates the table or the materialized view, and inserts the query's rows.
+    pub(crate) async fn make_and_fill(
+        &mut self,
+        create: &CreateTableAs,
+        (types, params): (&[PgType], &[Datum]),
+        is_view: bool,
+    ) -> SqlResult<CreateAsOutcome> {
+        let Some(name) = self.create_result_table(create, types, is_view).await? else {
+            return Ok(CreateAsOutcome::Nothing);
+        };
+        let lifted = self.lift_privileges(&name)?;
+        let made = match create.with_data {
+            true => CreateAsOutcome::Filled(
+                self.fill(create.insert_statement(&name.to_string())?, (types, params)).await?.inserted()?,
+            ),
+            false => CreateAsOutcome::Empty,
+        };
+        self.set_protection(lifted)?;
+        self.finish_result_table(create, name, is_view).await.map(|()| made)
+    }
+
+    /// Lets the owner of a table fill it, even if the owner's privileges were revoked. Returns the table's protection
+    /// if that had to be changed, for [`Session::set_protection`].
+    pub(crate) fn lift_privileges(&mut self, name: &RelationName) -> SqlResult<Option<(Securable, Protection)>> {
+        const NEEDED: acl::Privileges = acl::INSERT | acl::DELETE;
+        let catalog = self.snapshot();
+        let table = Securable::table(catalog.relation(name)?);
+        let protection = Protection::clone(&catalog.protection(&table));
+        if catalog.held(protection.owner, &table).privileges & NEEDED == NEEDED {
+            return Ok(None);
+        }
+        self.set_protection(Some((table.clone(), Protection { acl: None, ..protection.clone() })))?;
+        Ok(Some((table, protection)))
+    }
+
+    /// Replaces the protection of a table that the transaction has already changed.
+    pub(crate) fn set_protection(&mut self, change: Option<(Securable, Protection)>) -> SqlResult<()> {
+        if let Some((table, protection)) = change
+            && let Some(pending) = &mut self.open(false)?.pending
+        {
+            Arc::make_mut(pending).protect(&table, protection);
+            self.schema_changes += 1;
+        }
+        Ok(())
+    }
+
+    /// Replaces an EXECUTE in the statement with the prepared query. Also returns the types and values of the
+    /// parameters.
+    pub(crate) async fn resolve_execute(
+        &mut self,
+        create: &CreateTableAs,
+        (types, params): (&[PgType], &[Datum]),
+    ) -> SqlResult<(CreateTableAs, Vec<PgType>, Vec<Datum>)> {
+        match parse_one(&create.query)? {
+            Command::Sql(statement) if matches!(*statement, Statement::Execute { .. }) => {
+                let (prepared, params) = self.executed(&statement).await?;
+                let create = CreateTableAs { query: prepared.sql.to_string(), ..create.clone() };
+                Ok((create, prepared.plan.param_types.clone(), params))
+            }
+            _ => Ok((create.clone(), types.to_vec(), params.to_vec())),
+        }
+    }
+
+    /// Creates the empty table of a CREATE TABLE AS. Returns its name, which may be a scratch name that the caller
+    /// changes after filling the table. Returns `None` if IF NOT EXISTS skips the statement.
+    pub(crate) async fn create_result_table(
+        &mut self,
+        create: &CreateTableAs,
+        types: &[PgType],
+        is_view: bool,
+    ) -> SqlResult<Option<RelationName>> {
+        let mut table = CreateTable { columns: self.result_columns(create, types)?, ..create.table.clone() };
+        let ((mut name, exists), wanted) = (self.new_relation(&table)?, &create.table.name.name);
+        // The query may read another relation of the same name, which the new table would shadow. In that case use a
+        // scratch name until the table is filled.
+        let may_hide = !exists && self.snapshot().securable_relation(&(None, wanted.clone())).is_ok();
+        if may_hide {
+            name.name = format!("flaredb_new_{}", self.gateway.new_ids(1).await?);
+            table.name.name.clone_from(&name.name);
+        }
+        let notices = self.notices.len();
+        self.schema_change(SchemaStatement::Ddl(&Ddl::CreateTable(table), &create.query), false).await?;
+        // This CREATE TABLE raises a notice only if IF NOT EXISTS found the table, so no notice means it was created.
+        let is_created = self.notices.len() == notices;
+        if is_created && (is_view || may_hide) {
+            Box::pin(self.postpone_recording(&name)).await?;
+        }
+        Ok(is_created.then_some(name))
+    }
+
+    /// Gives the filled table its final name, and makes it a materialized view if `is_view`.
+    pub(crate) async fn finish_result_table(
+        &mut self,
+        create: &CreateTableAs,
+        name: RelationName,
+        is_view: bool,
+    ) -> SqlResult<()> {
+        let wanted = &create.table.name.name;
+        if is_view {
+            let change = Change::Close {
+                name: &name,
+                query: Some((&create.query, &create.columns)),
+                populated: create.with_data,
+            };
+            self.schema_change(SchemaStatement::Materialized(&change), false).await?;
+        }
+        if name.name != *wanted {
+            let table = self.snapshot().relation(&name)?.id;
+            let actions = vec![AlterAction::Rename(wanted.clone())];
+            let rename = AlterTable { class: Class::Table, name, if_exists: false, only: false, actions };
+            self.schema_change(SchemaStatement::Ddl(&Ddl::AlterTable(rename), &create.query), false).await?;
+            Box::pin(self.resume_recording(table)).await?;
+        }
+        Ok(())
+    }
+
+    /// Derives the new table's column definitions from the query's result. `types` are the query's parameter types.
+    fn result_columns(&mut self, create: &CreateTableAs, types: &[PgType]) -> SqlResult<Vec<ColumnDefinition>> {
+        let query = parse_one(&create.query)
+            .and_then(|query| self.prepare_command(create.query.clone(), query, types.to_vec()));
+        let query = query.map_err(|error| error.shifted(create.query_at as u32))?;
+        let collations = ddl::table::collation::of_result(&self.snapshot(), (&create.query, types), &self.facts())?;
+        let fields = query.plan.fields.as_ref().ok_or_else(|| SqlError::syntax("the query has no result"))?;
+        if create.columns.len() > fields.len() {
+            return Err(SqlError::syntax("too many column names were specified"));
+        }
+        let analysed = query.plan.queries().last().map_or(&[][..], |query| &query.column_types[..]);
+        let column = |(at, field): (usize, &crate::field::Field)| {
+            let name = create.columns.get(at).cloned().unwrap_or_else(|| field.name.to_string());
+            let column_type = match field.column_type.pg_type {
+                PgType::Unknown => PgType::Text.plain(),
+                // The client sees a table's row type as `record`, unless a column has that type already.
+                _ if let Some(oid) = analysed.get(at).filter(|oid| pg::oids::table_of_type(**oid).is_some()) => {
+                    PgType::Other(*oid).plain()
+                }
+                _ => field.column_type,
+            };
+            let collation = collations.get(at).cloned().flatten();
+            ColumnDefinition {
+                name,
+                type_name: Some(type_name::of(column_type)),
+                collation,
+                ..ColumnDefinition::default()
+            }
+        };
+        Ok(fields.iter().enumerate().map(column).collect())
+    }
+
+    /// Runs the internal INSERT that fills a table for CREATE TABLE AS or a similar statement.
+    pub(crate) async fn fill(
+        &mut self,
+        text: String,
+        (types, params): (&[PgType], &[Datum]),
+    ) -> SqlResult<RunningStatement> {
+        let prepared = self.prepare_command(text.clone(), parse_one(&text)?, types.to_vec())?;
+        let mut portal = Portal::new(Arc::new(prepared), params.to_vec());
+        self.start(&mut portal, false).await
+    }
+}

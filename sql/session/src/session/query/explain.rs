@@ -1,0 +1,276 @@
+//! Runs EXPLAIN. It takes the same locks and chooses the same plan as the explained statement would. With ANALYZE the
+//! statement also runs, and its result rows are discarded.
+
+use std::{sync::Arc, time::Duration};
+
+use catalog::{
+    error::{SqlError, SqlResult},
+    types::{Datum, PgType, values},
+};
+use executor::{
+    Executor,
+    execution::Demand,
+    plan_cache::{CachedPlan, CachedQuery},
+};
+use futures::future::BoxFuture;
+use kv::RoundTrips;
+use pg::{Value, ddl::Utility};
+use planner::{
+    explain::{self, ExplainNode, ExplainQuery, Options, PlanExplainer, Property},
+    plan::{ColumnarOperator, Instrumentation},
+};
+use proto::KeyRange;
+use sqlparser::ast::Statement;
+use syntax::{Command, ExplainStatement, InnerStatement, check_no_parameters, parse_one, scalar::Env};
+
+use super::QueryOptions;
+use crate::{
+    keyplan::{self, KeyPlan, explain::region_lines, run::Rows},
+    plan::PlanKind,
+    session::{
+        Session, Step,
+        host::HostScope,
+        protocol::{
+            portal::{CursorOptions, Portal, Progress, RunningStatement, Tag},
+            step::RowShape,
+        },
+    },
+};
+
+/// The types and the values of a statement's parameters.
+type Parameters<'a> = (&'a [PgType], &'a [Datum]);
+
+/// The plan of one query, with the time and the round trips of its run.
+struct QueryReport {
+    plan: ExplainNode,
+    time: Duration,
+    trips: RoundTrips,
+}
+
+impl Session {
+    /// Runs an EXPLAIN, whose own portal is `outer`. `single` means alone in its message and outside of a transaction.
+    pub(crate) fn explain_statement<'a>(
+        &'a mut self,
+        explain: &'a ExplainStatement,
+        outer: &'a mut Portal,
+        single: bool,
+    ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            let rows = self.explain_rows(explain, (&outer.plan.param_types, &outer.params)).await?;
+            if single {
+                self.commit().await?;
+            }
+            let column_type = explain.result_type().plain();
+            let datums = rows.into_iter().map(|row| values::datum(Value::Text(row), column_type));
+            let datums = datums.collect::<SqlResult<Vec<Datum>>>()?;
+            let shape = Arc::new(RowShape { types: vec![column_type], settings: self.settings.format.clone() });
+            Ok(super::run::few(shape, Rows { count: datums.len(), datums }, Tag::Fixed("EXPLAIN".to_owned())))
+        })
+    }
+
+    /// Runs an EXPLAIN inside a function. It shows an executor plan, because functions never use key plans.
+    pub(crate) async fn explain_nested(&mut self, text: &str) -> SqlResult<Vec<String>> {
+        check_no_parameters(text)?;
+        let Command::Explain(explain) = parse_one(text)? else { return Err(SqlError::internal("no EXPLAIN")) };
+        let mut explain = Arc::unwrap_or_clone(explain);
+        explain.inner.command = for_executor(&explain.inner.command);
+        self.explain_rows(&explain, (&[], &[])).await
+    }
+
+    async fn explain_rows(&mut self, explain: &ExplainStatement, parameters: Parameters<'_>) -> SqlResult<Vec<String>> {
+        self.open(false)?;
+        let outer_trips = self.transaction.round_trips.clone();
+        let queries = match &explain.inner.command {
+            Command::Utility(parsed) => Box::pin(self.explain_create_as(parsed, explain, parameters)).await,
+            _ => self.explain_inner(&explain.inner, parameters, explain.options).await,
+        };
+        self.transaction.round_trips = outer_trips;
+        let returned = self.return_sequence_values();
+        let queries = queries?;
+        // IF NOT EXISTS found that the table exists.
+        let is_skipped = queries.is_empty() && matches!(explain.inner.command, Command::Utility(_));
+        let has_rows = !is_skipped || !matches!(explain.options.format, explain::Format::Text);
+        returned.map(|()| if has_rows { explain::render(&queries, explain.options) } else { Vec::new() })
+    }
+
+    /// Produces the EXPLAIN output for an inner statement that is a query, DML, EXECUTE or DECLARE.
+    async fn explain_inner(
+        &mut self,
+        inner: &InnerStatement,
+        (types, params): Parameters<'_>,
+        options: Options,
+    ) -> SqlResult<Vec<ExplainQuery>> {
+        let began = self.gateway.config().clock.now();
+        let prepared = self.prepare_command(inner.sql.clone(), inner.command.clone(), types.to_vec());
+        let prepared = prepared.map_err(|error| error.shifted(inner.at))?;
+        let portal = match &inner.command {
+            Command::Sql(statement) if matches!(**statement, Statement::Execute { .. }) => {
+                self.executed(statement).await.map(|(prepared, params)| Portal::new(prepared, params))?
+            }
+            Command::Declare(declare) => {
+                let query =
+                    self.prepare_command(declare.cursor.query.clone(), for_executor(&declare.query), types.to_vec())?;
+                let cursor = CursorOptions { scroll: declare.cursor.scroll, is_binary: false, is_pinned: false };
+                Portal { cursor: Some(cursor), ..Portal::new(Arc::new(query), params.to_vec()) }
+            }
+            _ => Portal::new(Arc::new(prepared), params.to_vec()),
+        };
+        Box::pin(self.explain_portal(portal, options, began)).await
+    }
+
+    /// Explains the query of a new table or materialized view. With ANALYZE, creates the relation and explains the
+    /// INSERT that fills it.
+    async fn explain_create_as(
+        &mut self,
+        parsed: &pg::ParsedStatement,
+        explain: &ExplainStatement,
+        parameters: Parameters<'_>,
+    ) -> SqlResult<Vec<ExplainQuery>> {
+        let (create, is_view) = match Utility::of(parsed, &self.backend.database.name)? {
+            Some(Utility::CreateTableAs(create)) => (create, false),
+            Some(Utility::CreateMaterializedView(create)) => (create, true),
+            _ => return Err(SqlError::unsupported("EXPLAIN of REFRESH MATERIALIZED VIEW")),
+        };
+        let (create, types, params) = self.resolve_execute(&create, parameters).await?;
+        let at = explain.inner.at + create.query_at as u32;
+        let mut inner = InnerStatement { sql: create.query.clone(), at, command: Command::Rows };
+        let (_, exists) = self.new_relation(&create.table)?;
+        if !explain.options.analyze && !exists {
+            return self.explain_inner(&inner, (&types, &params), explain.options).await;
+        }
+        let name = self.create_result_table(&create, &types, is_view).await;
+        let Some(name) = name.map_err(|error| error.shifted(explain.inner.at))? else { return Ok(Vec::new()) };
+        if create.with_data {
+            inner.sql = create.insert_statement(&name.to_string())?;
+        }
+        let options = Options { analyze: create.with_data, ..explain.options };
+        let lifted = self.lift_privileges(&name)?;
+        let queries = self.explain_inner(&inner, (&types, &params), options).await?;
+        self.set_protection(lifted)?;
+        self.finish_result_table(&create, name, is_view).await.map(|()| queries)
+    }
+
+    async fn explain_portal(
+        &mut self,
+        mut portal: Portal,
+        options: Options,
+        began: kv::Instant,
+    ) -> SqlResult<Vec<ExplainQuery>> {
+        let mut first_plan = self.come_in(&mut portal, false).await?.plan;
+        let (plan, planning) = (Arc::clone(&portal.plan), self.time_since(began));
+        plan.check_privileges()?;
+        let reports = match &plan.kind {
+            PlanKind::Key(key_plan) => vec![self.explain_key_plan(key_plan, portal, options).await?],
+            PlanKind::Query(statement) => {
+                if let Some(moment) = plan.as_of.as_ref().filter(|_| options.analyze) {
+                    Box::pin(self.look_back(moment, &plan)).await?;
+                }
+                let parameters = statement.parameters(&portal.params)?;
+                let each = statement
+                    .queries
+                    .iter()
+                    .map(|query| self.explain_query(query, first_plan.take(), &parameters, options));
+                each.collect::<SqlResult<_>>()?
+            }
+            _ => return Err(SqlError::unsupported("EXPLAIN of a statement other than a query or a write")),
+        };
+        let with_summary = |QueryReport { plan, time, trips }| {
+            let summary = [
+                options.analyze.then(|| ("Total Round Trips", Property::from(trips.requests()))),
+                Some(("Planning Time", Property::Time(planning))),
+                options.analyze.then_some(("Execution Time", Property::Time(time))),
+            ];
+            let settings = options.settings.then(|| ("Settings", Property::Pairs(self.settings.of_planner())));
+            let summary = summary.into_iter().flatten().filter(|_| options.summary);
+            ExplainQuery { plan, summary: settings.into_iter().chain(summary).collect() }
+        };
+        Ok(reports.into_iter().map(with_summary).collect())
+    }
+
+    fn time_since(&self, began: kv::Instant) -> Duration {
+        self.gateway.config().clock.now().since(began)
+    }
+
+    fn explain_query(
+        &mut self,
+        query: &Arc<CachedQuery>,
+        plan: Option<Arc<CachedPlan>>,
+        parameters: &[Value],
+        options: Options,
+    ) -> SqlResult<QueryReport> {
+        let (began, trips) = (self.gateway.config().clock.now(), RoundTrips::default());
+        let mut executor = if options.analyze {
+            self.transaction.round_trips = Some(trips.clone());
+            let measured = QueryOptions { plan, instruments: true, ..QueryOptions::default() };
+            let mut running = self.start_query(query, parameters.to_vec(), measured)?;
+            self.fetch_rows(&mut running, |_, _| Ok(true))?;
+            self.finish_query(&mut running)?;
+            running.executor
+        } else {
+            let plan = plan.map_or_else(|| self.plan_query(query, parameters), |known| Ok(Arc::clone(&known.plan)))?;
+            executor::check_replica_identities(&plan, &self.snapshot())?;
+            let (reader, _) = self.guard().block_on(self.reader())??;
+            Executor::new(plan, parameters.to_vec(), reader, self.transaction.cumulative.spill.clone(), Demand::All)
+        };
+        let (time, gateway, plan) = (self.time_since(began), Arc::clone(&self.gateway), Arc::clone(executor.plan()));
+        executor.state.instrumentation.resize_with(plan.node_count, Default::default);
+        for measured in &executor.state.instrumentation {
+            trips.include(&measured.round_trips);
+            measured.columnar.iter().for_each(|top| include_columnar(&trips, top));
+        }
+        let (scope, catalog) = (HostScope { query: Some(query), ..HostScope::default() }, self.snapshot());
+        let plan = self.with_runtime(query.statement().names(), scope, |host, runtime| {
+            executor.describe_columnar_leaves(host, runtime)?;
+            let regions = |ranges: &[KeyRange]| {
+                let lines = host.guard.block_on(region_lines(gateway.client(), &catalog, ranges, "range")).flatten();
+                lines.unwrap_or_else(|error| vec![format!("Regions unknown: {}", error.message)])
+            };
+            let instrumentation = &executor.state.instrumentation;
+            Ok(PlanExplainer { plan: &plan, options, runtime, parameters, instrumentation, regions: &regions }
+                .explain())
+        })?;
+        Ok(QueryReport { plan, time, trips })
+    }
+
+    async fn explain_key_plan(
+        &mut self,
+        key_plan: &KeyPlan,
+        mut portal: Portal,
+        options: Options,
+    ) -> SqlResult<QueryReport> {
+        let (now_us, settings) = (self.now_us(), self.settings.format.clone());
+        let env = Env { row: &[], params: &portal.params, now_us, settings: &settings };
+        let mut plan = keyplan::explain::node(key_plan, self.gateway.client(), &self.snapshot(), &env).await?;
+        let (began, trips) = (self.gateway.config().clock.now(), RoundTrips::default());
+        if !options.analyze {
+            return Ok(QueryReport { plan, time: Duration::ZERO, trips });
+        }
+        self.transaction.round_trips = Some(trips.clone());
+        portal.progress = Progress::Running(Box::new(self.start(&mut portal, false).await?));
+        let tag = loop {
+            match self.advance(&mut portal, &mut None).await? {
+                Some(Step::Rows(_)) => {}
+                Some(Step::Done(tag)) => break tag,
+                _ => return Err(SqlError::internal("an explained statement has ended without a tag")),
+            }
+        };
+        let (rows, time) =
+            (tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0), self.time_since(began));
+        plan.actual = Some(Instrumentation { loops: 1, rows, startup: time, total: time, ..Default::default() });
+        plan.add_round_trips(&trips);
+        Ok(QueryReport { plan, time, trips })
+    }
+}
+
+/// Returns the command in a form that is always planned for the executor, never as a key plan (direct key accesses).
+fn for_executor(command: &Command) -> Command {
+    match command {
+        Command::Sql(statement) if !matches!(**statement, Statement::Execute { .. }) => Command::Rows,
+        other => other.clone(),
+    }
+}
+
+fn include_columnar(total: &RoundTrips, operator: &ColumnarOperator) {
+    operator.trips.iter().for_each(|trips| total.include(trips));
+    operator.inputs.iter().for_each(|input| include_columnar(total, input));
+}

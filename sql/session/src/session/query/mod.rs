@@ -1,0 +1,383 @@
+//! One query or write in the executor, for the client or within another statement. All of this runs on the session's thread.
+//!
+//! ```text
+//!   lock_query ─► start_query ─► fetch_rows, fetch_rows, … ─► finish_query
+//! ```
+
+pub(super) mod create_as;
+mod execute_arguments;
+mod explain;
+pub(super) mod query_portal;
+pub(super) mod run;
+
+use std::{borrow::Cow, cell::RefCell, sync::Arc};
+
+use catalog::{
+    FenceOutcome, Table,
+    error::{SqlError, SqlResult},
+    table_locks::Mode,
+};
+use executor::{
+    Executor,
+    execution::Demand,
+    plan_cache::{CachedPlan, CachedQuery, PlanCacheMode, PlanMaker, PlanSettings},
+};
+use gateway::thread;
+use kv::Txn;
+use pg::{CallScope, Runtime, Value};
+use planner::{
+    PlanRequest,
+    plan::{ColumnarMode, Plan},
+};
+use proto::{Timestamp, version::Feature};
+use table::reader::{OpenFills, Reader};
+
+use super::{
+    Session,
+    host::{HostScope, SessionHost},
+    transaction::serializable::read_enum_definitions,
+};
+
+/// Options for running a query. By default it takes its own snapshot and is read to its end.
+#[derive(Default)]
+pub(super) struct QueryOptions {
+    /// The calling statement's snapshot, for a query of a function that is not VOLATILE.
+    pub reader: Option<Reader>,
+    /// Whether the query takes a fresh snapshot at every isolation level, as a foreign key's action does.
+    pub reads_latest: bool,
+    /// The enclosing function and trigger calls.
+    pub scope: CallScope,
+    /// How many rows the caller will ask for.
+    pub demand: Demand,
+    /// The plan for these parameters, if the caller has made it and taken its locks.
+    pub plan: Option<Arc<CachedPlan>>,
+    /// The choice of plans, unless the setting `plan_cache_mode` makes it.
+    pub plan_cache_mode: Option<PlanCacheMode>,
+    /// Whether to measure the plan's nodes, for EXPLAIN ANALYZE.
+    pub instruments: bool,
+    /// Whether the query may run COMMIT: it is a CALL or DO outside of a transaction block.
+    pub may_commit: bool,
+}
+
+/// A query that has started. After an error it must be dropped.
+pub struct RunningQuery {
+    pub query: Arc<CachedQuery>,
+    pub executor: Executor,
+    reader: Reader,
+    /// A separate KV transaction for the query's writes to newly created tables, which other sessions cannot see yet.
+    /// It commits when the query ends.
+    filling: Option<Txn>,
+    /// The newly created tables that this query and the statements enclosing it are writing to. `None` if this query
+    /// does not write, or if the transaction has no such tables.
+    fills: Option<OpenFills>,
+    scope: CallScope,
+    may_commit: bool,
+    /// The number of rows returned so far.
+    row_count: u64,
+    is_exhausted: bool,
+    /// The error of a row that was computed before anybody asked for it. The next fetch fails with it.
+    pub deferred_error: Option<Box<SqlError>>,
+    /// Whether the query's rows may be computed before they are asked for, once that has been determined.
+    pub may_read_ahead: Option<bool>,
+}
+
+/// Makes a plan for a query when the plan cache has no suitable one.
+struct SessionPlanMaker<'a> {
+    session: &'a mut Session,
+    query: &'a CachedQuery,
+    settings: PlanSettings,
+    /// The query's parameter values in the current execution.
+    parameters: &'a [Value],
+    /// The transaction's snapshot, if taken. The planner must not use indexes built after it.
+    read_ts: Option<Timestamp>,
+    /// Whether the snapshot may see several rows with the same unique key ([`PlanRequest::has_dead_rows`]).
+    has_dead_rows: bool,
+}
+
+impl PlanMaker for SessionPlanMaker<'_> {
+    fn make_plan(&mut self, parameters: Option<&[Value]>) -> SqlResult<CachedPlan> {
+        let SessionPlanMaker { query, settings, read_ts, has_dead_rows, .. } = *self;
+        let example_parameters = if parameters.is_none() { self.parameters } else { &[] };
+        let (gateway, statement) = (Arc::clone(&self.session.gateway), query.statement());
+        self.session.node.planner.count_run();
+        if !gateway.config().pd.known_cluster_version().allows(Feature::RowVersions) && statement.reads_xmin() {
+            thread::block_on(Box::pin(gateway.check_cluster_version(&[Feature::RowVersions])))??;
+        }
+        self.session.with_runtime(
+            statement.names(),
+            HostScope { query: Some(query), ..HostScope::default() },
+            |host, runtime| {
+                let (versions, failure) = (RefCell::new(Vec::<(Table, u64)>::new()), RefCell::new(Ok(())));
+                let statistics = |table: &Table| {
+                    let read = || host.guard.block_on(gateway.statistics().of_table(table))?;
+                    let found = gateway.statistics().cached(table).map_or_else(read, Ok);
+                    let found = found.map_err(|error| *failure.borrow_mut() = Err(error)).ok()?;
+                    versions.borrow_mut().push((Arc::clone(table), found.as_ref().map_or(0, |found| found.version())));
+                    found
+                };
+                let calls = pg::user_function_calls();
+                let plan = planner::plan(PlanRequest {
+                    statement,
+                    catalog: query.catalog(),
+                    runtime,
+                    parameters,
+                    example_parameters,
+                    statistics: &statistics,
+                    columnar: gateway
+                        .config()
+                        .columnar
+                        .as_ref()
+                        .filter(|_| settings.columnar != ColumnarMode::Off)
+                        .map(|engine| (engine, settings.columnar)),
+                    wanted_rows: settings.wanted_rows.map(|rows| rows as f64),
+                    read_ts,
+                    has_dead_rows,
+                })?;
+                failure.into_inner()?;
+                let mut plan = CachedPlan::new(plan, query);
+                plan.scanned.iter().try_for_each(|table| table.check_populated())?;
+                (plan.statistics, plan.is_private) = (versions.into_inner(), pg::user_function_calls() != calls);
+                plan.statistics.sort_by_key(|(table, _)| table.id);
+                plan.statistics.dedup_by_key(|(table, _)| table.id);
+                Ok(plan)
+            },
+        )
+    }
+
+    fn statistics_version(&self, table: &Table) -> u64 {
+        self.session
+            .gateway
+            .statistics()
+            .cached(table)
+            .map_or(u64::MAX, |found| found.map_or(0, |found| found.version()))
+    }
+}
+
+impl Session {
+    /// Locks the tables that a query names, and checks the user's privileges. Returns `false` if the catalog has
+    /// changed so that the query must be analysed again.
+    pub(super) fn lock_query(&mut self, query: &CachedQuery) -> SqlResult<bool> {
+        self.open(false)?;
+        if !self.lock_while_valid(query, &query.locks)? {
+            return Ok(false);
+        }
+        Ok(query.statement().check_privileges().map(|()| true)?)
+    }
+
+    fn lock_while_valid(&mut self, query: &CachedQuery, locks: &[(u32, Mode)]) -> SqlResult<bool> {
+        loop {
+            let catalog = self.snapshot();
+            if !query.is_valid(&catalog) {
+                return Ok(false);
+            }
+            if self.enter_fence(locks, &catalog, self.is_past())? == FenceOutcome::Yes
+                || thread::block_on(self.try_enter(locks, &catalog, query.text()))??
+            {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Returns the plan that the query would run with these parameter values.
+    pub(super) fn plan_query(&mut self, query: &CachedQuery, parameters: &[Value]) -> SqlResult<Arc<Plan>> {
+        self.choose_plan(query, parameters, &QueryOptions::default()).map(|chosen| Arc::clone(&chosen.plan))
+    }
+
+    /// Returns a query's cached plan, or makes a new one. Does not lock the partitions that the plan scans.
+    pub(super) fn choose_plan(
+        &mut self,
+        query: &CachedQuery,
+        parameters: &[Value],
+        options: &QueryOptions,
+    ) -> SqlResult<Arc<CachedPlan>> {
+        let read_ts = match &options.reader {
+            Some(reader) => reader.main().read_ts_taken(),
+            None => self.transaction.open().and_then(|open| open.fixed_snapshot()),
+        };
+        let typed = self.settings.typed;
+        let settings = PlanSettings { columnar: typed.columnar, wanted_rows: options.demand.rows() };
+        let mut maker =
+            SessionPlanMaker { session: self, query, settings, parameters, read_ts: None, has_dead_rows: false };
+        let mode = options.plan_cache_mode.unwrap_or(typed.plan_cache_mode);
+        let plan = query.plan(parameters, settings, mode, &mut maker)?;
+        let has_newer_index =
+            |table| matches!(query.catalog().readable_at(table, read_ts), Cow::Owned(older) if older != *table);
+        let has_dead_rows = maker.session.may_have_dead_rows(&plan.scanned, query.catalog());
+        if has_dead_rows || (read_ts.is_some() && plan.scanned.iter().any(has_newer_index)) {
+            return SessionPlanMaker { read_ts, has_dead_rows, ..maker }.make_plan(Some(parameters)).map(Arc::new);
+        }
+        Ok(plan)
+    }
+
+    /// Plans a query and locks the partitions that it scans. If one of these has changed during a wait, the query is planned again.
+    fn plan_and_lock(
+        &mut self,
+        query: &mut Arc<CachedQuery>,
+        parameters: &[Value],
+        options: &QueryOptions,
+    ) -> SqlResult<Arc<CachedPlan>> {
+        loop {
+            let plan = self.choose_plan(query, parameters, options)?;
+            if plan.locks.is_empty() || self.lock_while_valid(query, &plan.locks)? {
+                return Ok(plan);
+            }
+            let catalog = self.snapshot();
+            if plan.scanned.iter().any(|table| catalog.by_id(table.id).is_none_or(|now| now.columns != table.columns)) {
+                return Err(SqlError::serialization("A table was changed while the statement waited for it."));
+            }
+            *query = CachedQuery::new(query.statement().clone(), Arc::clone(query.text()), &catalog)?;
+        }
+    }
+
+    /// Plans a query whose tables are locked and takes its snapshot, but reads no row yet. Fails with 25006 for a write
+    /// in a read-only transaction.
+    pub(super) fn start_query(
+        &mut self,
+        query: &Arc<CachedQuery>,
+        parameters: Vec<Value>,
+        mut options: QueryOptions,
+    ) -> SqlResult<RunningQuery> {
+        let mut query = Arc::clone(query);
+        let plan = options.plan.take().map_or_else(|| self.plan_and_lock(&mut query, &parameters, &options), Ok)?;
+        self.admit_query(&query)?;
+        self.check_use_during_rewrite(&query, &plan.plan)?;
+        query.check_populated()?;
+        let (reader, filling) = self.guard().block_on(async {
+            let (mut reader, filling) = match options.reader.take() {
+                Some(reader) => (reader, None),
+                None => {
+                    let (reader, filling) = self.reader().await?;
+                    (reader.within(&self.transaction.fills).as_statement(), filling)
+                }
+            };
+            // Snapshots are normally taken at the first read. Take it now if the query calls a function that may wait,
+            // so that the query does not see commits made during that wait.
+            if query.may_wait && (!plan.scanned.is_empty() || query.statement().calls_users()) {
+                reader.main().read_ts().await?;
+            }
+            if !plan.scanned_enums.is_empty() {
+                Box::pin(read_enum_definitions(reader.main(), &plan.scanned_enums)).await?;
+            }
+            self.usable(if query.writes { &query.tables } else { &query.locks }, &mut reader).await?;
+            self.usable(&plan.locks, &mut reader).await.map(|()| (reader, filling))
+        })??;
+        let is_outdated = options.reads_latest && self.isolation()?.keeps_snapshot();
+        let reader = if is_outdated { reader.at_fresh_snapshot() } else { reader };
+        let fills = (filling.is_some() && query.writes).then(|| self.fills_with(&query, &reader));
+        let spill = self.transaction.cumulative.spill.clone();
+        let mut executor = Executor::new(Arc::clone(&plan.plan), parameters, reader.clone(), spill, options.demand);
+        if options.instruments {
+            executor.state.instrumentation.resize_with(plan.plan.node_count, Default::default);
+        }
+        let QueryOptions { scope, may_commit, .. } = options;
+        Ok(RunningQuery {
+            query,
+            executor,
+            reader,
+            filling,
+            fills,
+            scope,
+            may_commit,
+            row_count: 0,
+            is_exhausted: false,
+            deferred_error: None,
+            may_read_ahead: None,
+        })
+    }
+
+    /// Returns the uncommitted new tables that `query` or an enclosing statement writes to. That includes writes by
+    /// foreign key actions.
+    fn fills_with(&self, query: &CachedQuery, reader: &Reader) -> OpenFills {
+        let (mut fills, catalog, newest) = (self.transaction.fills.clone(), query.catalog(), reader.reading_newest());
+        let written = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);
+        for table in written.flat_map(|(id, _)| catalog.reached_from(*id)).filter_map(|(id, _)| catalog.by_id(id)) {
+            fills.include(table.storage_id, &newest);
+        }
+        fills
+    }
+
+    /// Runs `work` with a query's executor. The query is listed in `active_queries` meanwhile.
+    pub(super) fn with_executor<T>(
+        &mut self,
+        running: &mut RunningQuery,
+        work: impl FnOnce(&mut Executor, &SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
+    ) -> SqlResult<T> {
+        let RunningQuery { query, executor, reader, fills, scope, may_commit, .. } = running;
+        let outer_fills = fills.clone().map(|fills| std::mem::replace(&mut self.transaction.fills, fills));
+        self.transaction.active_queries.push(Arc::clone(query));
+        let scope = HostScope { query: Some(query), reader: Some(reader), call: scope, may_commit: *may_commit };
+        let result = self.with_runtime(query.statement().names(), scope, |host, runtime| work(executor, host, runtime));
+        self.transaction.active_queries.pop();
+        if let Some(fills) = outer_fills {
+            self.transaction.fills = fills;
+        }
+        result
+    }
+
+    /// Hands rows to `sink` while it returns `true`. Returns whether the query has no more rows.
+    pub(super) fn fetch_rows(
+        &mut self,
+        running: &mut RunningQuery,
+        mut sink: impl FnMut(&Executor, &Runtime<'_>) -> SqlResult<bool>,
+    ) -> SqlResult<bool> {
+        if let Some(error) = running.deferred_error.take() {
+            return Err(*error);
+        }
+        let mut count = 0;
+        running.is_exhausted = running.is_exhausted
+            || self.with_executor(running, |executor, host, runtime| {
+                while executor.next_row(host, runtime)? {
+                    count += 1;
+                    if !sink(executor, runtime)? {
+                        return Ok(false);
+                    }
+                }
+                Ok(true)
+            })?;
+        running.row_count += count;
+        Ok(running.is_exhausted)
+    }
+
+    /// Ends a query. A write first runs to completion, including its AFTER triggers. Returns the number of rows written
+    /// or returned.
+    pub(super) fn finish_query(&mut self, running: &mut RunningQuery) -> SqlResult<u64> {
+        if running.query.write_kind.is_some() {
+            self.fetch_rows(running, |_, _| Ok(true))?;
+        }
+        if running.query.writes {
+            tracing::trace!(write_path = "executor");
+            if running.executor.needs_finish() {
+                self.with_executor(running, |executor, host, runtime| executor.finish(host, runtime))?;
+            }
+        }
+        if let Some(filling) = running.filling.take() {
+            thread::block_on(Box::pin(self.commit_filling(Some(filling))))??;
+        }
+        Ok(if running.query.write_kind.is_some() { running.executor.state.writes.row_count } else { running.row_count })
+    }
+
+    /// Starts a query whose tables are locked, hands its rows to `sink` while that returns `true`, and ends it.
+    pub(super) fn run_query(
+        &mut self,
+        query: &Arc<CachedQuery>,
+        parameters: Vec<Value>,
+        options: QueryOptions,
+        sink: impl FnMut(&Executor, &Runtime<'_>) -> SqlResult<bool>,
+    ) -> SqlResult<u64> {
+        let mut running = self.start_query(query, parameters, options)?;
+        self.fetch_rows(&mut running, sink)?;
+        self.finish_query(&mut running)
+    }
+}
+
+impl RunningQuery {
+    /// Returns the query's view of the tables.
+    pub(super) fn reader(&self) -> &Reader {
+        &self.reader
+    }
+
+    /// Takes the query's snapshot now, instead of lazily at its first read.
+    pub(super) fn fix_snapshot(&self, session: &Session) -> SqlResult<()> {
+        Ok(session.guard().block_on(self.reader.main().read_ts())?.map(drop)?)
+    }
+}

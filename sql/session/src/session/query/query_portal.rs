@@ -1,0 +1,372 @@
+//! The portal of a statement in the executor. All of this runs on the session's thread.
+//!
+//! A query computes its rows as they are fetched. A write, a CALL and a statement rewritten by rules run to completion
+//! first. Their rows are kept in a store that spills to disk, like those of a held cursor.
+
+use std::sync::Arc;
+
+use catalog::{error::SqlResult, types::Format};
+use executor::{
+    Direction,
+    execution::Demand,
+    forward_only,
+    plan_cache::{CachedPlan, CachedQuery},
+};
+use pg::{CursorMotion, Value, WriteKind};
+use planner::plan::Plan;
+use table::{reader::Reader, spill::SpillSpace};
+
+use super::{QueryOptions, RunningQuery};
+use crate::{
+    plan::QueryStatement,
+    session::{
+        RowShape, Session,
+        cursor::scroll::CursorRows,
+        host::HostScope,
+        protocol::{
+            output::RowBuffer,
+            portal::{Portal, RuleRows, RunningStatement, Source, Tag},
+        },
+    },
+};
+
+/// The number of rows that the planner assumes a client will fetch from a cursor.
+const CURSOR_ROWS: u64 = 1000;
+
+/// A portal's source of rows from the executor: the running query, and the rows that it has already produced.
+pub(crate) struct QueryRows {
+    pub query: Arc<CachedQuery>,
+    /// The running query; `None` once it has returned all its rows, unless its executor is reversible.
+    pub running: Option<RunningQuery>,
+    pub rows: CursorRows,
+    /// For a cursor within its transaction: its plan and its view of the tables, which WHERE CURRENT OF consults.
+    pub scan: Option<Box<(Arc<Plan>, Reader)>>,
+}
+
+/// A portal's parameter values and chosen plan, once its tables are locked.
+#[derive(Default)]
+pub(crate) struct BoundPlan {
+    parameters: Vec<Value>,
+    /// The plan of the statement's first query.
+    pub plan: Option<Arc<CachedPlan>>,
+}
+
+impl QueryRows {
+    /// Creates the source of a cursor over `query`, which runs as `running`. `scroll` is an explicit SCROLL or NO SCROLL.
+    pub(crate) fn of_cursor(
+        query: Arc<CachedQuery>,
+        mut running: RunningQuery,
+        scroll: Option<bool>,
+        space: &SpillSpace,
+    ) -> Self {
+        let plan = Arc::clone(running.executor.plan());
+        let rows = CursorRows::of_cursor(scroll, query.statement(), &mut running.executor, space);
+        QueryRows { query, rows, scan: Some(Box::new((plan, running.reader().clone()))), running: Some(running) }
+    }
+
+    /// Returns whether no row is left to fetch.
+    fn is_at_end(&self) -> bool {
+        self.rows.position() + u64::from(self.running.is_none()) > self.rows.count()
+    }
+
+    /// Returns whether the cursor moves by running its query in either direction, instead of over stored rows.
+    fn is_reversible(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| running.executor.is_reversible())
+    }
+
+    /// Moves a reversible cursor before its first row without computing any. Returns `false` if that is not possible.
+    fn rewind(&mut self) -> bool {
+        let has_rewound = self.running.as_mut().is_some_and(|running| running.executor.rewind());
+        if has_rewound {
+            self.rows.follow(Direction::Backward, false);
+        }
+        has_rewound
+    }
+}
+
+impl Portal {
+    /// Returns the form of `query` that this portal runs.
+    fn runs<'a>(&self, query: &'a Arc<CachedQuery>) -> &'a Arc<CachedQuery> {
+        if self.cursor.is_some() { query.for_cursor() } else { query }
+    }
+
+    /// Returns how many rows the planner should expect the client to fetch. The row limit of an Execute message is
+    /// ignored, so that the same cached plan serves every limit.
+    fn planned_demand(&self) -> Demand {
+        if self.cursor.is_some() { Demand::About(CURSOR_ROWS) } else { Demand::All }
+    }
+}
+
+impl Session {
+    /// Chooses the plan for a portal's parameter values. First checks the constraints of parameters with a domain type.
+    pub(crate) fn bind_plan(&mut self, statement: &QueryStatement, portal: &Portal) -> SqlResult<BoundPlan> {
+        let parameters = statement.parameters(&portal.params)?;
+        let Some(query) = statement.queries.first() else { return Ok(BoundPlan::default()) };
+        // Planning may evaluate functions that change sequences, so tell the sequences if the transaction is read-only.
+        self.admit_read()?;
+        if statement.has_domain_parameters {
+            let (analysed, scope) = (query.statement(), HostScope { query: Some(query), ..HostScope::default() });
+            self.with_runtime(analysed.names(), scope, |_, runtime| {
+                Ok(analysed.check_parameters(&parameters, runtime)?)
+            })?;
+        }
+        let options = QueryOptions { demand: portal.planned_demand(), ..QueryOptions::default() };
+        Ok(BoundPlan { plan: Some(self.choose_plan(portal.runs(query), &parameters, &options)?), parameters })
+    }
+
+    /// Starts a portal's statement. `single` means that it is the whole transaction, and `again` that this is a retry
+    /// after a conflict.
+    pub(crate) fn start_portal(
+        &mut self,
+        statement: &QueryStatement,
+        portal: &mut Portal,
+        bound: BoundPlan,
+        (single, again): (bool, bool),
+    ) -> SqlResult<RunningStatement> {
+        let mut result = RunningStatement::new(self.shape(&portal.plan), Tag::Select);
+        let mut rows = CursorRows::new(
+            portal.cursor.map_or(Some(false), |cursor| cursor.scroll),
+            &self.transaction.cumulative.spill,
+        );
+        let mut shown = statement.main.filter(|_| portal.plan.fields.is_some());
+        if !matches!(portal.rule_rows, RuleRows::Discarded)
+            && let Some((at, fields)) = statement.select_action()?
+        {
+            let types = fields.iter().map(|field| field.column_type).collect();
+            result.shape = Arc::new(RowShape { types, settings: self.settings.format.clone() });
+            (shown, portal.rule_rows) = (Some(at), RuleRows::Returned(fields));
+        }
+        let BoundPlan { mut parameters, mut plan } = bound;
+        let (mut count, mut streamed) = (0, None);
+        for (at, query) in statement.queries.iter().enumerate() {
+            let parameters =
+                if at + 1 == statement.queries.len() { std::mem::take(&mut parameters) } else { parameters.clone() };
+            let is_paged = portal.is_paged && statement.is_streamed();
+            let demand = if is_paged { Demand::About(1) } else { Demand::All };
+            let options = QueryOptions {
+                plan: plan.take(),
+                demand,
+                may_commit: single && statement.tag.is_some(),
+                ..QueryOptions::default()
+            };
+            let mut running = self.start_query(portal.runs(query), parameters, options)?;
+            if statement.is_streamed() {
+                if is_paged {
+                    running.fix_snapshot(self)?;
+                }
+                (streamed, portal.is_streaming) = (Some(running), true);
+                break;
+            }
+            let writes = &mut running.executor.state.writes;
+            writes.commit_follows = single && !again && statement.queries.len() == 1;
+            writes.is_repeatable = writes.commit_follows && self.is_repeatable(portal);
+            let is_main = statement.main == Some(at);
+            let keeps = shown == Some(at);
+            self.fetch_rows(
+                &mut running,
+                |executor, _| if keeps { rows.store(executor.row()).map(|()| true) } else { Ok(true) },
+            )?;
+            let processed = self.finish_query(&mut running)?;
+            count = if is_main { processed } else { count };
+        }
+        let write_kind = statement.main_query().and_then(|query| query.write_kind).or(statement.write_kind);
+        let tag = statement.tag.map(str::to_owned).or_else(|| Some(write_tag(write_kind?, count)));
+        result.tag = tag.map_or(Tag::Select, Tag::Fixed);
+        if let Some(query) = shown.and_then(|at| statement.queries.get(at)) {
+            let (query, space) = (Arc::clone(query), &self.transaction.cumulative.spill);
+            result.source = Source::Query(Box::new(match (streamed, portal.cursor) {
+                (Some(running), Some(cursor)) => QueryRows::of_cursor(query, running, cursor.scroll, space),
+                (running, _) => QueryRows { query, running, rows, scan: None },
+            }));
+        }
+        if !portal.is_paged {
+            self.fetch_batch(&mut result, None, &portal.formats)?;
+        }
+        Ok(result)
+    }
+
+    /// Adds up to `most` rows of a query to the batches that are ready for the client.
+    pub(crate) fn fetch_batch(
+        &mut self,
+        running: &mut RunningStatement,
+        most: Option<u64>,
+        formats: &[Format],
+    ) -> SqlResult<()> {
+        let Source::Query(source) = &mut running.source else { return Ok(()) };
+        let (mut buffer, generation) = (RowBuffer::default(), self.settings.generation);
+        self.read_rows(source, &mut most.map_or(i64::MAX, |most| most as i64), &mut buffer)?;
+        if self.settings.generation != generation {
+            running.shape = self.with_present_formats(&running.shape);
+        }
+        running.is_drained = source.is_at_end();
+        if buffer.count > 0 {
+            running.ready.push_back(self.client_rows(&source.query, buffer, &running.shape, formats)?);
+        }
+        Ok(())
+    }
+
+    /// Returns `shape` with the session's current format settings, for the remaining rows of a result.
+    pub(crate) fn with_present_formats(&self, shape: &RowShape) -> Arc<RowShape> {
+        Arc::new(RowShape { types: shape.types.clone(), settings: self.settings.format.clone() })
+    }
+
+    /// Reads up to `left` rows from a cursor into `buffer`, backward if `left` is negative. Stops early if the buffer
+    /// is full. Updates `left` to the number of rows still to read, or to 0 at the end of the result.
+    pub(crate) fn read_rows(
+        &mut self,
+        source: &mut QueryRows,
+        left: &mut i64,
+        buffer: &mut RowBuffer,
+    ) -> SqlResult<()> {
+        if source.is_reversible() {
+            return self.read_reversible(source, left, buffer);
+        }
+        let (width, QueryRows { running, rows, .. }) = (source.query.column_types.len(), source);
+        if *left < 0 && !rows.is_scrollable() {
+            return Err(forward_only());
+        }
+        let mut row = Vec::new();
+        while *left < 0 || (*left > 0 && rows.position() < rows.count()) {
+            rows.move_to(rows.position().saturating_add_signed(left.signum()))?;
+            let is_on_row = rows.current(&mut row)?;
+            *left = if is_on_row { *left - left.signum() } else { 0 };
+            rows.set_address(row.drain(width.min(row.len())..));
+            if is_on_row && !buffer.push(row.drain(..)) {
+                return Ok(());
+            }
+        }
+        if let Some(query) = running.as_mut().filter(|_| *left > 0) {
+            let is_exhausted = self.fetch_rows(query, |executor, _| {
+                rows.pass(executor.row())?;
+                *left -= 1;
+                rows.set_address(executor.row().skip(width).cloned());
+                Ok(buffer.push(executor.row().take(width).cloned()) && *left > 0)
+            })?;
+            self.checked()?;
+            if !is_exhausted {
+                return Ok(());
+            }
+            self.finish_query(query)?;
+            *running = None;
+        }
+        if std::mem::take(left) > 0 { rows.move_to(rows.count() + 1) } else { Ok(()) }
+    }
+
+    /// Like [`Session::read_rows`], for a cursor whose executor is reversible.
+    fn read_reversible(&mut self, source: &mut QueryRows, left: &mut i64, buffer: &mut RowBuffer) -> SqlResult<()> {
+        let QueryRows { query, running: Some(running), rows, .. } = source else { return Ok(()) };
+        let (width, direction) =
+            (query.column_types.len(), if *left < 0 { Direction::Backward } else { Direction::Forward });
+        self.with_executor(running, |executor, host, runtime| {
+            while *left != 0 {
+                let is_on_row = executor.step(direction, host, runtime)?;
+                rows.follow(direction, is_on_row);
+                *left = if is_on_row { *left - left.signum() } else { 0 };
+                rows.set_address(executor.row().skip(width).cloned());
+                if is_on_row && !buffer.push(executor.row().take(width).cloned()) {
+                    break;
+                }
+            }
+            Ok(())
+        })?;
+        self.checked()
+    }
+
+    /// Moves a cursor to a position that it has passed. As in PostgreSQL, a reversible one that `may_rewind` starts
+    /// over if the position is in the first half of the rows behind it.
+    fn return_to(&mut self, source: &mut QueryRows, position: u64, may_rewind: bool) -> SqlResult<()> {
+        if !source.is_reversible() {
+            return source.rows.move_to(position);
+        }
+        if may_rewind && position <= source.rows.count() / 2 {
+            source.rewind();
+        }
+        let distance = position.cast_signed() - source.rows.position().cast_signed();
+        self.skip_rows(source, distance).map(drop)
+    }
+
+    /// Skips rows without returning them. Returns how many were skipped.
+    pub(crate) fn skip_rows(&mut self, source: &mut QueryRows, mut left: i64) -> SqlResult<u64> {
+        let mut count = 0;
+        while left != 0 {
+            let mut buffer = RowBuffer::discarding();
+            self.guard().check(0)?;
+            self.read_rows(source, &mut left, &mut buffer)?;
+            count += buffer.count as u64;
+        }
+        Ok(count)
+    }
+
+    /// Positions the cursor for a FETCH with this `motion`, just before the first row to return. Returns how many rows
+    /// to read from there; a negative number means backward (PostgreSQL manual, FETCH).
+    pub(crate) fn seek(&mut self, source: &mut QueryRows, motion: CursorMotion) -> SqlResult<i64> {
+        let position = source.rows.position();
+        let offset = match motion {
+            CursorMotion::By(0) | CursorMotion::ToRelative(0) if !(1..=source.rows.count()).contains(&position) => {
+                return Ok(0);
+            }
+            CursorMotion::By(0) | CursorMotion::ToRelative(0) => {
+                return self.return_to(source, position - 1, false).map(|()| 1);
+            }
+            CursorMotion::By(count) => return Ok(count),
+            CursorMotion::ToRelative(offset) => offset,
+            CursorMotion::To(0) => return self.return_to(source, 0, true).map(|()| 0),
+            CursorMotion::To(row @ 1..) if row as u64 <= position.max(source.rows.count()) => {
+                return self.return_to(source, row as u64 - 1, true).map(|()| 1);
+            }
+            CursorMotion::To(row @ 1..) => row - position as i64,
+            CursorMotion::To(from_end) => self.skip_rows(source, i64::MAX).map(|_| from_end)?,
+        };
+        self.skip_rows(source, offset - offset.signum()).map(|_| offset.signum())
+    }
+
+    /// Runs MOVE. Returns the number of rows that FETCH would have returned.
+    pub(crate) fn move_over(&mut self, source: &mut QueryRows, motion: CursorMotion) -> SqlResult<u64> {
+        if matches!(motion, CursorMotion::By(0) | CursorMotion::ToRelative(0)) {
+            return Ok((1..=source.rows.count()).contains(&source.rows.position()).into());
+        }
+        let rows_behind = source.rows.position().saturating_sub(1);
+        if motion == CursorMotion::By(-i64::MAX) && source.rewind() {
+            return Ok(rows_behind);
+        }
+        let left = self.seek(source, motion)?;
+        self.skip_rows(source, left)
+    }
+
+    /// Runs a query to its end, and stores the rows that were not fetched yet.
+    pub(crate) fn materialize(&mut self, source: &mut QueryRows) -> SqlResult<()> {
+        let Some(mut running) = source.running.take() else { return Ok(()) };
+        self.fetch_rows(&mut running, |executor, _| source.rows.store(executor.row()).map(|()| true))?;
+        self.finish_query(&mut running)?;
+        self.return_sequence_values()?;
+        self.checked()
+    }
+
+    /// Stores the rows of a cursor that outlives its transaction. As in PostgreSQL, a reversible one computes all of
+    /// them again.
+    pub(crate) fn materialize_for_hold(&mut self, source: &mut QueryRows) -> SqlResult<()> {
+        let (position, is_at_end) = (source.rows.position(), source.is_at_end());
+        let has_rewound = source.rewind();
+        self.materialize(source)?;
+        if !has_rewound {
+            return Ok(());
+        }
+        source.rows.hold();
+        let end = source.rows.count() + 1;
+        source.rows.move_to(if is_at_end { end } else { position.min(end) })
+    }
+
+    /// Gives back the sequence values that the statement has reserved in advance but not used.
+    pub(crate) fn return_sequence_values(&self) -> SqlResult<()> {
+        self.guard().block_on(self.backend.sequences.give_back())
+    }
+}
+
+fn write_tag(kind: WriteKind, count: u64) -> String {
+    match kind {
+        WriteKind::Insert => format!("INSERT 0 {count}"),
+        WriteKind::Delete => format!("DELETE {count}"),
+        WriteKind::Merge => format!("MERGE {count}"),
+        WriteKind::Update => format!("UPDATE {count}"),
+    }
+}

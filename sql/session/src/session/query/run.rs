@@ -1,0 +1,731 @@
+//! Runs queries and DML: table locks, the surrounding transaction, retries, and the responses sent to the client.
+
+use std::{
+    collections::VecDeque,
+    future::Future,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use catalog::{
+    CatalogSnapshot, FenceOutcome,
+    error::{SqlError, SqlResult, SqlState},
+    planted::Planted,
+    table_locks::Mode,
+    types::Datum,
+};
+use futures::{FutureExt, future::BoxFuture};
+use gateway::{cancel::StatementGuard, statement_statistics, thread};
+use table::{
+    counters::Counter,
+    write::{Isolation, RowLocking, locking},
+};
+
+use super::query_portal::BoundPlan;
+use crate::{
+    keyplan::{KeyPlan, execution_state::ExecutionState, run as keyrun},
+    plan::{ConstraintChecks, PlanKind, StatementPlan},
+    session::{
+        Session, Step,
+        protocol::{
+            portal::{Portal, PreparedStatement, Progress, RunningStatement, Source, Tag},
+            step::{RowBatch, RowShape},
+        },
+        transaction::State,
+        utility::command::SchemaStatement,
+    },
+};
+
+/// Maximum retries of a single statement after conflicts, before the error goes to the client.
+pub(crate) const MAX_RETRIES: u32 = 100;
+/// First pause before a retry; it doubles up to [`MAX_PAUSE`].
+pub(crate) const FIRST_PAUSE: Duration = Duration::from_micros(500);
+/// Maximum retries after conflicts for multi-step DDL, such as CREATE TABLE AS, outside of a transaction block.
+const STEP_RETRIES: u32 = 3;
+/// The longest pause before a statement is retried after a conflict.
+pub(crate) const MAX_PAUSE: Duration = Duration::from_millis(50);
+
+/// The number of rows after which a simple range scan moves from the async task to the session's dedicated thread.
+/// There, admission control limits its CPU use.
+const LONG_SCAN_ROWS: u64 = 2048;
+
+/// Runs `work`, and interrupts it on a cancel request or a timeout. The returned future does not borrow the session,
+/// because a session is not `Sync`.
+pub(crate) fn guarded<T, F>(session: &Session, work: F) -> impl Future<Output = SqlResult<T>> + use<T, F>
+where
+    F: Future<Output = SqlResult<T>>,
+{
+    session.guard().run(work)
+}
+
+impl Session {
+    /// Returns the guard that interrupts the running statement.
+    pub fn guard(&self) -> StatementGuard {
+        let (cancel, clock) = (self.backend.cancel.clone(), Arc::clone(&self.gateway.config().clock));
+        StatementGuard { cancel, clock, deadline: self.deadline }
+    }
+
+    /// Returns the row locking options of the running statement.
+    pub(crate) fn locking(&mut self, sql: &str) -> SqlResult<RowLocking> {
+        let timeout = self.lock_timeout();
+        let isolation = self.open(false)?.isolation;
+        Ok(RowLocking { isolation, timeout, label: locking::label(sql) })
+    }
+
+    /// Returns the transaction's start time, or the time at which one would start now, in microseconds since 1970.
+    pub(crate) fn now_us(&self) -> i64 {
+        match &self.transaction.state {
+            State::Open(open) => open.now_us,
+            _ => self.transaction.message_us.unwrap_or_else(|| self.gateway.now_us()) as i64,
+        }
+    }
+
+    /// Returns `lock_timeout`; `None` means no limit.
+    pub(crate) fn lock_timeout(&self) -> Option<Duration> {
+        self.settings.typed.lock_timeout
+    }
+
+    /// Starts a new statement: clears earlier cancel requests and per-statement state, and starts `statement_timeout`.
+    pub fn begin_statement(&mut self, sql: &str) -> SqlResult<()> {
+        if let Some(clock) = &self.settings.format.clock {
+            clock.start_statement();
+        }
+        self.reload_system_settings();
+        let now_us = *self.transaction.message_us.insert(self.gateway.now_us());
+        self.backend.runs(sql, now_us, self.settings.typed.log.lock_waits_after);
+        self.backend.cancel.reset();
+        self.backend.sequences.forget_ahead();
+        self.transaction.has_lasting_effect = false;
+        self.transaction.nextval_calls = 0;
+        self.transaction.routines.is_in_vacuum = false;
+        self.transaction.routines.ddl_commands.clear();
+        self.transaction.cumulative.begin_statement();
+        self.deadline =
+            self.settings.typed.statement_timeout.map(|timeout| self.gateway.config().clock.now() + timeout);
+        self.backend.advisory.check()
+    }
+
+    /// Starts a portal's statement. `last` means that no statement follows before the Sync or the end of the Query
+    /// message. If no transaction is open either, the statement runs as a transaction of its own.
+    pub(crate) async fn start(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
+        if !portal.plan.ends_transaction() && !matches!(portal.plan.kind, PlanKind::Empty) {
+            self.transaction.check()?;
+        }
+        portal.started =
+            statement_statistics::are_counted(&self.catalog.current()).then(|| self.gateway.config().clock.now());
+        if matches!(portal.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
+            return self.rows(portal, last).await;
+        }
+        let single = last && matches!(self.transaction.state, State::Idle);
+        let has_steps = matches!(portal.plan.kind, PlanKind::CreateAs(_))
+            || portal.prepared.utility.as_ref().is_some_and(|statement| statement.has_steps());
+        let (checkpoint, mut retries) = ((single && has_steps).then(|| Box::new(self.checkpoint())), 0);
+        loop {
+            match (self.start_command(portal, single).await, &checkpoint) {
+                (Err(error), Some(checkpoint)) if self.may_retry(&error) && retries < STEP_RETRIES => {
+                    retries += 1;
+                    self.rewind(checkpoint);
+                }
+                (started, _) => {
+                    return started.map_err(|error| self.snapshot().redacted(error)).inspect_err(|_| self.fail(single));
+                }
+            }
+        }
+    }
+
+    /// Runs a statement that is neither a query nor DML, and the event triggers that it fires.
+    pub(crate) fn start_command<'a>(
+        &'a mut self,
+        portal: &'a mut Portal,
+        single: bool,
+    ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        match self.may_fire_event_triggers(portal) {
+            true => Box::pin(self.run_with_event_triggers(portal, single)),
+            false => self.run_command(portal, single),
+        }
+    }
+
+    /// Runs a statement that is neither a query nor DML.
+    pub(crate) fn run_command<'a>(
+        &'a mut self,
+        portal: &'a mut Portal,
+        single: bool,
+    ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            if !matches!(portal.plan.kind, PlanKind::Empty | PlanKind::Command(_) | PlanKind::Prepare(_))
+                && portal.prepared.utility.as_ref().is_none_or(|statement| statement.needs_thread())
+            {
+                thread::enter().await?;
+            }
+            let sql = &portal.prepared.sql;
+            match portal.plan.kind.clone() {
+                PlanKind::Empty => Ok(RunningStatement::with_tag(Tag::Empty)),
+                PlanKind::Utility => match &portal.prepared.utility {
+                    Some(statement) => statement.run(self, single).await,
+                    None => Err(SqlError::internal("a utility statement without its parse tree")),
+                },
+                PlanKind::Command(statement) if matches!(*statement, sqlparser::ast::Statement::Execute { .. }) => {
+                    Box::pin(self.execute_prepared(&statement, portal, single)).await
+                }
+                PlanKind::Command(statement) => match portal.plan.as_of.clone() {
+                    None => Box::pin(self.command(&statement, single)).await,
+                    Some(moment) => Box::pin(self.command_as_of(&statement, single, &moment)).await,
+                },
+                PlanKind::Define(tag) => Box::pin(self.schema_change(SchemaStatement::Define(sql, tag), single)).await,
+                PlanKind::CreateAs(create) => {
+                    self.create_as(&create, (&*portal.plan.param_types, &*portal.params), single).await
+                }
+
+                PlanKind::Copy(copy) => self.copy(&copy, single).await,
+                PlanKind::Declare(declare) => {
+                    let types = portal.plan.param_types.clone();
+                    self.declare((&declare, &portal.prepared.sql), types, portal.params.clone(), single)
+                }
+                PlanKind::Explain(explain) => self.explain_statement(&explain, portal, single).await,
+                PlanKind::Prepare(prepare) => {
+                    let done = self.prepare_named(&prepare, &portal.prepared.sql)?;
+                    Box::pin(self.lock_prepared(&prepare.name)).await.map(|()| done)
+                }
+                PlanKind::Fetch(fetch) => {
+                    let started = self.fetch_from(&fetch);
+                    self.return_sequence_values().and(started)
+                }
+                PlanKind::Key(_) | PlanKind::Query(_) => {
+                    Err(SqlError::internal("a statement about rows among the commands"))
+                }
+            }
+        })
+    }
+
+    /// Runs a utility statement, such as DDL, that a function has issued. Returns the row count in its command tag, or
+    /// 0.
+    pub async fn run_utility(&mut self, text: &str) -> SqlResult<u64> {
+        let prepared = self.prepare_read(
+            text.to_owned(),
+            crate::session::utility::read(text, &self.backend.database.name)?,
+            Vec::new(),
+        )?;
+        if let count @ 1.. = prepared.plan.param_types.len() {
+            return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${count}")));
+        }
+        if matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Copy(_) | PlanKind::Fetch(_))
+        {
+            let words: Vec<&str> = text.split_whitespace().take(2).collect();
+            return Err(SqlError::unsupported(format!("{} in a function", words.join(" ").to_uppercase())));
+        }
+        self.transaction.has_lasting_effect |=
+            !crate::session::transaction::retry::is_repeatable_command(&prepared.plan.kind);
+        let running = self.start_command(&mut Portal::new(Arc::new(prepared), Vec::new()), false).await?;
+        Ok(running.tag().and_then(|tag| tag.rsplit(' ').next()?.parse().ok()).unwrap_or(0))
+    }
+
+    /// Runs a query or DML statement. If it is a transaction of its own, it is retried after a conflict.
+    async fn rows(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
+        let single = last && matches!(self.transaction.state, State::Idle);
+        let (checkpoint, mut retries, mut pause) = (single.then(|| self.checkpoint()), 0, FIRST_PAUSE);
+        loop {
+            let error = match self.attempt(portal, single, retries > 0).await {
+                Ok(running) => return Ok(running),
+                Err(error) => self.snapshot().redacted(error),
+            };
+            let is_stale = std::mem::take(&mut self.transaction.is_speculative) && may_come_from_stale_row(&error);
+            let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
+            let again = self.may_retry(&error) || (unknown && self.gateway.plant().has(Planted::RetryUnknownCommit));
+            match &checkpoint {
+                Some(checkpoint) if is_stale || (again && retries < MAX_RETRIES) => self.rewind(checkpoint),
+                _ => {
+                    self.fail(single);
+                    return Err(error);
+                }
+            }
+            retries += 1;
+            if is_stale {
+                continue;
+            }
+            self.gateway.count_retry();
+            let clock = Arc::clone(&self.gateway.config().clock);
+            guarded(self, async {
+                clock.sleep(pause).await;
+                Ok(())
+            })
+            .await?;
+            pause = (pause * 2).min(MAX_PAUSE);
+        }
+    }
+
+    /// Makes one attempt to run a query or DML statement. `again` is true for a retry after a conflict. A retry locks
+    /// the rows that it changes.
+    async fn attempt(&mut self, portal: &mut Portal, single: bool, again: bool) -> SqlResult<RunningStatement> {
+        self.transaction.is_speculative = false;
+        self.open(false)?;
+        if !self.catalog.holds() {
+            let held = self.catalog.held();
+            guarded(self, held).await?;
+        }
+        let bound = self.come_in(portal, single).await?;
+        let plan = Arc::clone(&portal.plan);
+        if let Some(moment) = &plan.as_of {
+            Box::pin(self.look_back(moment, &plan)).await?;
+        }
+        if self.settings.typed.reads_nearest {
+            Box::pin(self.look_nearby(&plan, single)).await?;
+        }
+        let started = match &plan.kind {
+            PlanKind::Query(statement) => {
+                let started = self.start_portal(statement, portal, bound, (single, again));
+                let returned = self.return_sequence_values();
+                started.and_then(|running| returned.map(|()| running))
+            }
+            _ => self.start_key_plan(&plan, portal, (single, again)).await,
+        };
+        let mut running = match started {
+            Err(error) if plan.may_be_wider(&error) => {
+                thread::enter().await?;
+                self.start_without_key_plan(portal, error, single)?
+            }
+            other => other?,
+        };
+        running.single = single;
+        if single && !running.is_reading() && self.transaction.open().is_some() {
+            self.checked()?;
+            self.commit().await?;
+        }
+        Ok(running)
+    }
+
+    /// Reruns in the executor a read that the fast path for key lookups could not handle.
+    fn start_without_key_plan(
+        &mut self,
+        portal: &mut Portal,
+        refusal: SqlError,
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
+        self.replace_key_plan(portal, &self.snapshot(), Some(refusal))?;
+        portal.plan.check_privileges()?;
+        let plan = Arc::clone(&portal.plan);
+        let PlanKind::Query(statement) = &plan.kind else {
+            return Err(SqlError::internal("a key plan was kept"));
+        };
+        let bound = self.bind_plan(statement, portal)?;
+        self.start_portal(statement, portal, bound, (single, true))
+    }
+
+    async fn start_key_plan(
+        &mut self,
+        plan: &StatementPlan,
+        portal: &mut Portal,
+        (single, again): (bool, bool),
+    ) -> SqlResult<RunningStatement> {
+        self.admit_plan(plan)?;
+        let newest = single && plan.as_of.is_none() && !self.open(false)?.near;
+        if newest && let Some(running) = self.read_latest(plan, &portal.params).await? {
+            return Ok(running);
+        }
+        let is_blind = newest && !again && self.is_blind_write(plan)?;
+        if is_blind || self.open(false)?.explicit {
+            self.begin_without_snapshot()?;
+        }
+        let locking = match &plan.kind {
+            // An UPDATE, DELETE or SELECT … FOR UPDATE by key always takes row locks. That costs no extra round trip,
+            // because one request both reads and locks a row.
+            PlanKind::Key(key_plan) if key_plan.reads_for_write() => Some(self.locking(&portal.prepared.sql)?),
+            // Locking the unique keys reports a duplicate before the violation of an exclusion constraint.
+            PlanKind::Key(key_plan) if key_plan.writes() && key_plan.target().table.has_exclusion() => {
+                Some(self.locking(&portal.prepared.sql)?)
+            }
+            _ if !single || again || plan.linked == ConstraintChecks::Keys => Some(self.locking(&portal.prepared.sql)?),
+            _ => None,
+        };
+        let links = if plan.linked == ConstraintChecks::No { None } else { Some(self.links(&portal.prepared.sql)?) };
+        self.run_plan(plan, &portal.params, (single, is_blind), (locking, links)).await
+    }
+
+    /// Returns whether the statement is a write that needs no snapshot, because it reads only rows that it locks.
+    fn is_blind_write(&mut self, plan: &StatementPlan) -> SqlResult<bool> {
+        let is_by_key = matches!(&plan.kind, PlanKind::Key(key_plan) if key_plan.writes_without_snapshot());
+        Ok(is_by_key && plan.linked == ConstraintChecks::No && !self.open(false)?.isolation.keeps_snapshot())
+    }
+
+    /// Begins the transaction with a prefetched timestamp if one is available, which saves a round trip to PD.
+    ///
+    /// Such a timestamp may be old, so it can serve as the transaction's id but not as its snapshot. Use this only
+    /// where that snapshot is never read: in a READ COMMITTED block, or for a write that locks every row it reads.
+    fn begin_without_snapshot(&mut self) -> SqlResult<()> {
+        let open = self.open(false)?;
+        if open.txn.is_none()
+            && !open.isolation.keeps_snapshot()
+            && let Some(txn) = self.gateway.client().begin_with_spare_timestamp()
+        {
+            self.begin_with(&txn)?;
+        }
+        Ok(())
+    }
+
+    /// Locks the statement's tables, waiting for conflicting locks, and chooses its plan. The plan determines which
+    /// partitions are locked.
+    pub(crate) async fn come_in(&mut self, portal: &mut Portal, single: bool) -> SqlResult<BoundPlan> {
+        // To get a safe snapshot, a DEFERRABLE transaction waits until concurrent writers end. Wait before taking table
+        // locks, which could block those writers and cause a deadlock.
+        if !portal.plan.tables.is_empty() && self.transaction.open().is_some_and(|open| open.needs_safe_snapshot()) {
+            self.take_safe_snapshot().boxed().await?;
+        }
+        let mut bound = BoundPlan::default();
+        loop {
+            let (catalog, mut entered) = self.enter(portal)?;
+            if entered == FenceOutcome::Yes
+                && let PlanKind::Query(statement) = portal.plan.kind.clone()
+            {
+                thread::enter().await?;
+                bound = self.bind_plan(&statement, portal)?;
+                if let Some(plan) = bound.plan.as_ref().filter(|plan| !plan.locks.is_empty()) {
+                    entered = self.enter_fence(&plan.locks, &catalog, portal.plan.as_of.is_some() || self.is_past())?;
+                }
+            }
+            let wanted = match entered {
+                FenceOutcome::Yes => {
+                    if self.isolation()?.keeps_snapshot() {
+                        self.transaction.snapshot_catalog.get_or_insert(catalog);
+                    }
+                    break;
+                }
+                FenceOutcome::Stale => {
+                    self.rebase();
+                    continue;
+                }
+                FenceOutcome::Blocked(table, mode) => (table, mode),
+            };
+            if !single {
+                Box::pin(self.snapshot_before_wait()).await?;
+            }
+            let ask = self.ask(&portal.prepared.sql);
+            Box::pin(self.wait_for_table(wanted, &ask)).await?;
+            if single {
+                // Restart the transaction, so that its snapshot is taken after the wait for the table lock.
+                self.rollback();
+                self.open(false)?;
+            }
+        }
+        if let Some(named) = &portal.prepared.named {
+            let is_generic = bound.plan.as_ref().is_none_or(|plan| plan.is_generic);
+            named.plan_counts[usize::from(is_generic)].fetch_add(1, Ordering::Relaxed);
+        }
+        Ok(bound)
+    }
+
+    /// After PREPARE in a transaction block, takes the transaction's snapshot and locks the tables that the prepared
+    /// statement names. If that fails, the prepared statement is removed.
+    async fn lock_prepared(&mut self, name: &str) -> SqlResult<()> {
+        let Some(prepared) = self.statements.get(name).filter(|_| self.in_block()).cloned() else { return Ok(()) };
+        self.lock_named_tables(&prepared).await.inspect_err(|_| _ = self.statements.remove(name))
+    }
+
+    /// Locks the tables that a statement names. Under REPEATABLE READ or SERIALIZABLE, first takes the transaction's
+    /// snapshot.
+    pub(crate) async fn lock_named_tables(&mut self, prepared: &PreparedStatement) -> SqlResult<()> {
+        let (named, mut tables) = (prepared.plan.dependencies(), prepared.plan.tables.to_vec());
+        tables.retain(|(id, _)| named.contains(&pg::oids::oid_of(*id)));
+        let mut catalog = self.snapshot();
+        if self.snapshot_before_wait().await?.is_some() {
+            self.transaction.snapshot_catalog = Some(Arc::clone(&catalog));
+        }
+        while !self.try_enter(&tables, &catalog, &prepared.sql).await? {
+            catalog = self.snapshot();
+        }
+        Ok(())
+    }
+
+    /// Revalidates the portal's plan against the current catalog, and tries to lock its tables. Returns that catalog
+    /// and the outcome.
+    fn enter(&mut self, portal: &mut Portal) -> SqlResult<(Arc<CatalogSnapshot>, FenceOutcome)> {
+        let catalog = self.snapshot();
+        self.revalidate(portal, &catalog)?;
+        self.fit_key_plan_to_snapshot(portal, &catalog)?;
+        portal.plan.check_privileges()?;
+        if let PlanKind::Key(plan) = &portal.plan.kind {
+            plan.target().table.check_populated()?;
+        }
+        let past = portal.plan.as_of.is_some() || self.is_past();
+        self.enter_fence(portal.plan.locks(), &catalog, past).map(|entered| (catalog, entered))
+    }
+
+    /// Tries to take the table locks of a query or DML statement. Returns `false` if it had to wait or if `catalog` is
+    /// out of date. The caller must then resolve the tables again and retry.
+    pub async fn try_enter(&mut self, tables: &[(u32, Mode)], catalog: &CatalogSnapshot, sql: &str) -> SqlResult<bool> {
+        match self.enter_fence(tables, catalog, self.is_past())? {
+            FenceOutcome::Yes => return Ok(true),
+            FenceOutcome::Blocked(table, mode) => {
+                let ask = self.ask(sql);
+                Box::pin(self.wait_for_table((table, mode), &ask)).await?;
+            }
+            FenceOutcome::Stale => {}
+        }
+        self.rebase();
+        Ok(false)
+    }
+
+    /// Tries to take the table locks of a query or DML statement without waiting. `snapshot` is the catalog that the
+    /// statement was planned against.
+    pub(crate) fn enter_fence(
+        &self,
+        tables: &[(u32, Mode)],
+        snapshot: &CatalogSnapshot,
+        past: bool,
+    ) -> SqlResult<FenceOutcome> {
+        let planned = match &self.transaction.state {
+            State::Open(open) => open.pending.as_ref().map_or(snapshot.version, |pending| pending.base_version),
+            _ => snapshot.version,
+        };
+        let entered = self.transaction.fence.enter(tables, past, planned, || self.catalog.current_version());
+        self.transaction.fence.check().map(|()| entered)
+    }
+
+    /// Checks that the rows read so far are safe to send to the client: their tables' definitions have not changed, and
+    /// this gateway's lease on the catalog has not expired.
+    pub(crate) fn checked(&self) -> SqlResult<()> {
+        self.transaction.fence.check()?;
+        self.catalog.check()
+    }
+
+    /// Runs an autocommit SELECT of one row by primary key. It reads the row's newest version, and so needs no
+    /// snapshot. Returns `None` for any other plan.
+    async fn read_latest(&mut self, plan: &StatementPlan, params: &[Datum]) -> SqlResult<Option<RunningStatement>> {
+        let PlanKind::Key(key_plan) = &plan.kind else { return Ok(None) };
+        let KeyPlan::Read(read) = &**key_plan else { return Ok(None) };
+        if read.lock.is_some() {
+            return Ok(None);
+        }
+        let now_us = self.open(false)?.now_us;
+        let shape = self.shape(plan);
+        let env = syntax::scalar::Env { row: &[], params, now_us, settings: &shape.settings };
+        let Some(keys) = keyrun::single_key(read, &env)? else { return Ok(None) };
+        let mut rows = keyrun::Rows::default();
+        for key in &keys {
+            let client = self.gateway.client();
+            if self.isolation()? == Isolation::Serializable {
+                client.track_latest_read(key);
+            }
+            let value = guarded(self, std::pin::pin!(async { Ok(client.get_latest(key).await?) })).await?;
+            if let Some(value) = value {
+                keyrun::project(read, [(key, &value)], &env, &mut rows)?;
+            }
+        }
+        self.checked()?;
+        self.gateway.counters().add(Counter::Scans, key_plan.scanned(), 1);
+        self.end(true);
+        self.transaction.tables.end(None);
+        Ok(Some(few(shape, rows, Tag::Select)))
+    }
+
+    pub(crate) fn shape(&self, plan: &StatementPlan) -> Arc<RowShape> {
+        let types = plan.fields.iter().flat_map(|fields| fields.iter()).map(|field| field.column_type).collect();
+        Arc::new(RowShape { types, settings: self.settings.format.clone() })
+    }
+
+    pub(crate) fn run_plan<'a>(
+        &'a mut self,
+        statement: &'a StatementPlan,
+        params: &'a [Datum],
+        (single, may_speculate): (bool, bool),
+        (locking, links): (Option<RowLocking>, Option<table::constraint::ConstraintState>),
+    ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            let (mut reader, filling) = self.reader().await?;
+            self.usable(&statement.tables, &mut reader).await?;
+            let now_us = self.open(false)?.now_us;
+            let settings = self.settings_at(now_us);
+            let (gateway, backend) = (Arc::clone(&self.gateway), Arc::clone(&self.backend));
+            let work = ExecutionState {
+                reader,
+                params,
+                now_us,
+                settings: &settings,
+                eager: !single,
+                may_speculate,
+                locking,
+                links,
+                row_ids: gateway.row_ids(),
+                sequences: &backend.sequences,
+                plant: gateway.plant(),
+            };
+            let shape = self.shape(statement);
+            let running = match &statement.kind {
+                PlanKind::Key(key_plan) if key_plan.writes() => {
+                    let rows = guarded(self, std::pin::pin!(keyrun::write(key_plan, &work))).await;
+                    self.transaction.is_speculative = may_speculate && work.reader.main().is_speculative();
+                    let rows = rows?;
+                    let tag = Tag::Fixed(key_tag(key_plan, rows.count));
+                    few(shape, rows, tag)
+                }
+                PlanKind::Key(key_plan) => match guarded(self, std::pin::pin!(keyrun::read(key_plan, &work))).await? {
+                    keyrun::Read::Rows(rows) => few(shape, rows, Tag::Select),
+                    keyrun::Read::Range(range) => stream(shape, Source::Range(range)),
+                    keyrun::Read::Index(index) => stream(shape, Source::Index(index)),
+                },
+                _ => return Err(SqlError::internal("a command was run as a statement on rows")),
+            };
+            drop(work);
+            self.commit_filling(filling).await?;
+            Ok(running)
+        })
+    }
+
+    /// Returns a portal's next protocol response; `None` if this Execute has no more. `left` is the remaining row
+    /// limit.
+    pub(crate) async fn advance(&mut self, portal: &mut Portal, left: &mut Option<u64>) -> SqlResult<Option<Step>> {
+        loop {
+            let running = match &mut portal.progress {
+                Progress::Running(running) => running,
+                Progress::Done(tag) if tag.is_empty() => return Ok(Some(Step::Empty)),
+                Progress::Done(tag) => return Ok(Some(Step::Done(tag.clone()))),
+                Progress::New | Progress::Failed => {
+                    return Err(SqlError::internal("a portal was read that does not run"));
+                }
+            };
+            if let Some(mut batch) = running.ready.pop_front() {
+                if batch.is_empty() {
+                    continue;
+                }
+                if *left == Some(0) {
+                    running.ready.push_front(batch);
+                    return Ok(Some(Step::Suspended));
+                }
+                if let Some(left) = left {
+                    let rest = batch.split_off(*left as usize);
+                    *left -= batch.len() as u64;
+                    if !rest.is_empty() {
+                        running.ready.push_front(rest);
+                    }
+                }
+                running.sent += batch.len() as u64;
+                return Ok(Some(Step::Rows(batch)));
+            }
+            if *left == Some(0) {
+                return Ok(Some(Step::Suspended));
+            }
+            let single = running.single;
+            if running.is_drained || matches!(running.source, Source::Nothing) {
+                return self.finish(portal).await.map(Some);
+            }
+            match self.fetch(portal, *left).await {
+                Ok(Some(step)) => return Ok(Some(step)),
+                Ok(None) => {}
+                Err(error) => {
+                    let error = self.snapshot().redacted(error);
+                    self.fail(single);
+                    return Err(error);
+                }
+            }
+        }
+    }
+
+    /// Fetches more rows from a running portal's source into `ready`. A query computes at most `most` rows.
+    fn fetch<'a>(&'a mut self, portal: &'a mut Portal, most: Option<u64>) -> BoxFuture<'a, SqlResult<Option<Step>>> {
+        Box::pin(async move {
+            let Progress::Running(running) = &mut portal.progress else { return Ok(None) };
+            if running.sent >= LONG_SCAN_ROWS && matches!(running.source, Source::Range(_) | Source::Index(_)) {
+                thread::enter().await?;
+                self.guard().check(0)?;
+            }
+            match &mut running.source {
+                Source::Nothing => {}
+                Source::Query(_) | Source::Cursor { .. } => {
+                    thread::enter().await?;
+                    let fetched = self
+                        .fetch_batch(running, most, &portal.formats)
+                        .and_then(|()| self.advance_cursor(running, &portal.formats));
+                    let pauses = fetched.is_err() || running.is_drained || most.is_some();
+                    fetched.and(if pauses { self.return_sequence_values() } else { self.guard().check(0) })?;
+                }
+                Source::CopyIn => return Err(SqlError::internal("COPY's rows have not ended")),
+                Source::Range(range) => {
+                    let rows = guarded(self, range.next()).await?;
+                    self.checked()?;
+                    let shape = Arc::clone(&running.shape);
+                    running.take(rows.map(|page| match page {
+                        keyrun::RangePage::Stored(rows) => RowBatch::from_stored(shape, rows),
+                        keyrun::RangePage::Computed(rows) => RowBatch::from_datums(shape, rows.count, rows.datums),
+                    }));
+                }
+                Source::Index(index) => {
+                    let rows = guarded(self, index.next()).await?;
+                    self.checked()?;
+                    let shape = Arc::clone(&running.shape);
+                    running.take(rows.map(|rows| RowBatch::from_datums(shape, rows.count, rows.datums)));
+                }
+                Source::CopyOut(copy) => {
+                    let step = self.next_copied(copy).await?;
+                    if step.is_none() {
+                        running.tag = Tag::Fixed(format!("COPY {}", copy.count()));
+                        running.source = Source::Nothing;
+                    }
+                    return Ok(step);
+                }
+            }
+            Ok(None)
+        })
+    }
+
+    /// Completes a statement that has returned all its rows, and returns its final protocol response.
+    async fn finish(&mut self, portal: &mut Portal) -> SqlResult<Step> {
+        let Progress::Running(running) = &mut portal.progress else {
+            return Err(SqlError::internal("a portal ended twice"));
+        };
+        let (tag, single) = (running.tag(), running.single);
+        match portal.cursor {
+            // A cursor stays open, because a later FETCH may move back.
+            Some(_) => (running.is_drained, running.sent) = (false, 0),
+            None => portal.progress = Progress::Done(tag.clone().unwrap_or_default()),
+        }
+        // An autocommit SELECT commits here, after its last row. A write has already committed before sending rows.
+        if single && matches!(self.transaction.state, State::Open(_)) {
+            self.commit().await?;
+        }
+        if let (Some(started), Some(tag)) = (portal.started, &tag) {
+            self.count_statement(&portal.prepared.sql, tag, started);
+        }
+        Ok(tag.map_or(Step::Empty, Step::Done))
+    }
+}
+
+impl RunningStatement {
+    /// Queues the next batch of result rows for the client; `None` means that there are no more.
+    fn take(&mut self, rows: Option<RowBatch>) {
+        match rows {
+            None => self.source = Source::Nothing,
+            Some(rows) => self.ready.push_back(rows),
+        }
+    }
+}
+
+/// Returns whether an error may be due to an outdated row read from a follower. That holds for all errors except a lost
+/// connection, an unknown commit outcome, a lack of resources and a cancel.
+fn may_come_from_stale_row(error: &SqlError) -> bool {
+    !["08", "40003", "53", "57"].iter().any(|class| error.sqlstate.0.starts_with(class))
+}
+
+pub(crate) fn few(shape: Arc<RowShape>, rows: keyrun::Rows, tag: Tag) -> RunningStatement {
+    let mut running = RunningStatement::new(Arc::clone(&shape), tag);
+    let count = match (shape.types.len(), &running.tag) {
+        // A SELECT without columns still returns its rows.
+        (0, Tag::Select) => rows.count,
+        (0, _) => 0,
+        (width, _) => rows.datums.len() / width,
+    };
+    if count > 0 {
+        running.ready = VecDeque::from([RowBatch::from_datums(shape, count, rows.datums)]);
+    }
+    running
+}
+
+fn stream(shape: Arc<RowShape>, source: Source) -> RunningStatement {
+    RunningStatement { source, ..RunningStatement::new(shape, Tag::Select) }
+}
+
+fn key_tag(plan: &KeyPlan, count: usize) -> String {
+    match plan {
+        KeyPlan::Read(_) => format!("SELECT {count}"),
+        KeyPlan::Insert(_) => format!("INSERT 0 {count}"),
+        KeyPlan::Modify(plan) if plan.assignments.is_some() => format!("UPDATE {count}"),
+        KeyPlan::Modify(_) => format!("DELETE {count}"),
+    }
+}

@@ -1,0 +1,150 @@
+//! What `pg_settings` says of each setting: its unit, its range and who may change it. Pure logic, without I/O.
+
+use std::{collections::HashMap, sync::LazyLock};
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+
+/// PostgreSQL's description of a setting in `pg_settings`.
+pub(crate) struct SettingDescription {
+    pub unit: &'static str,
+    pub vartype: &'static str,
+    /// The remaining `pg_settings` columns as (column name, value), such as `context`, `category` and `short_desc`.
+    pub rest: [(&'static str, &'static str); 7],
+}
+
+/// The descriptions by the settings' names in lower case.
+pub(crate) static DESCRIBED: LazyLock<HashMap<String, SettingDescription>> = LazyLock::new(|| {
+    let line = |line: &'static str| {
+        let mut fields = line.split('|');
+        let (name, unit, vartype) = (fields.next()?, fields.next()?, fields.next()?);
+        let columns = ["context", "category", "min_val", "max_val", "enumvals", "short_desc", "extra_desc"];
+        let rest = columns.map(|column| (column, fields.next().unwrap_or_default()));
+        Some((name.to_lowercase(), SettingDescription { unit, vartype, rest }))
+    };
+    let lines = include_str!("settings.txt").lines().chain(include_str!("extension_settings.txt").lines());
+    lines.filter(|line| !line.starts_with('#')).filter_map(line).collect()
+});
+
+/// The flags of each setting that has any, by its name in lower case.
+static FLAGS: LazyLock<HashMap<&str, Vec<&str>>> = LazyLock::new(|| {
+    let (mut all, lines) = (HashMap::<_, Vec<_>>::new(), include_str!("setting_flags.txt").lines());
+    for (flag, names) in lines.filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(' ')) {
+        names.split(' ').for_each(|name| all.entry(name).or_default().push(flag));
+    }
+    all
+});
+
+/// Returns a setting's flags, as `pg_settings_get_flags` lists them.
+pub(crate) fn flags_of(name: &str) -> impl Iterator<Item = &'static str> + use<> {
+    FLAGS.get(name.to_lowercase().as_str()).into_iter().flatten().copied()
+}
+
+/// Returns whether a setting is either on or off.
+pub(crate) fn is_boolean(name: &str) -> bool {
+    DESCRIBED.get(&name.to_lowercase()).is_some_and(|known| known.vartype == "bool")
+}
+
+/// Returns a setting's `pg_settings.short_desc`.
+pub(crate) fn short_description(name: &str) -> Option<&'static str> {
+    DESCRIBED.get(&name.to_lowercase()).map(|known| known.rest[5].1)
+}
+
+/// The units of settings, each with its size in bytes (memory units) or in milliseconds (time units).
+const UNITS: [(&str, f64); 13] = [
+    ("B", 1.0),
+    ("kB", 1024.0),
+    ("8kB", 8192.0),
+    ("MB", 1_048_576.0),
+    ("GB", 1_073_741_824.0),
+    ("TB", 1_099_511_627_776.0),
+    ("us", 0.001),
+    ("ms", 1.0),
+    ("s", 1000.0),
+    ("min", 60_000.0),
+    ("h", 3_600_000.0),
+    ("d", 86_400_000.0),
+    ("", 1.0),
+];
+
+/// Converts a value as SHOW prints it into a number in the setting's `unit`: `4MB` is 4096 `kB`.
+pub(crate) fn in_unit(value: &str, unit: &str) -> String {
+    let size = |unit: &str| UNITS.iter().find(|(known, _)| *known == unit).map(|(_, size)| size);
+    let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic()).trim_end();
+    let (said, own) = (value[digits.len()..].trim(), size(unit));
+    match (digits.parse::<f64>(), size(said), own) {
+        (Ok(number), Some(said), Some(own)) if !unit.is_empty() && value.len() > digits.len() => {
+            (number * said / own).round().to_string()
+        }
+        _ => value.to_owned(),
+    }
+}
+
+/// Returns a setting's `pg_settings.context`, which says who may change it and when. Returns an empty string for a
+/// setting that PostgreSQL does not have.
+pub(crate) fn context_of(name: &str) -> &'static str {
+    DESCRIBED.get(&name.to_lowercase()).map_or("", |known| known.rest[0].1)
+}
+
+/// The units in which SHOW prints amounts of memory and of time, greatest first.
+const SHOWN_UNITS: [&[&str]; 2] = [&["TB", "GB", "MB", "kB", "B"], &["d", "h", "min", "s", "ms", "us"]];
+
+/// Returns a valid number with an optional unit as SHOW prints it: in the greatest unit that divides it. Returns the
+/// value of a setting that is no number as it is. Fails with 22023 for a number outside of the setting's range.
+pub(crate) fn canonical_amount(name: &str, value: &str) -> SqlResult<String> {
+    let known = DESCRIBED.get(&name.to_lowercase()).filter(|known| matches!(known.vartype, "integer" | "real"));
+    let Some(known) = known else { return Ok(value.to_owned()) };
+    let invalid = |message: String| SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message);
+    let size = |unit: &str| UNITS.iter().find(|(own, _)| *own == unit).map_or(1.0, |(_, size)| *size);
+    let family = SHOWN_UNITS.into_iter().find(|units| units.contains(&known.unit.trim_start_matches('8')));
+    let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic()).trim_end();
+    let number = match (digits.parse::<f64>(), value[digits.len()..].trim()) {
+        (Ok(number), "") => number,
+        (Ok(number), unit) if family.is_some_and(|units| units.contains(&unit)) => {
+            number * size(unit) / size(known.unit)
+        }
+        _ => return Err(invalid(format!("invalid value for parameter \"{name}\": \"{value}\""))),
+    };
+    let number = if known.vartype == "integer" { number.round() } else { number };
+    let (least, most) = (known.rest[2].1, known.rest[3].1);
+    if least.parse().is_ok_and(|least: f64| number < least) || most.parse().is_ok_and(|most: f64| number > most) {
+        let amount = format!("{number} {}", known.unit);
+        let range = format!("the valid range for parameter \"{name}\" ({least} .. {most})");
+        return Err(invalid(format!("{} is outside {range}", amount.trim_end())));
+    }
+    let whole = |unit: &&str| {
+        let count = number * size(known.unit) / size(unit);
+        ((count.round() / count - 1.0).abs() <= 1e-8).then(|| format!("{}{unit}", count.round()))
+    };
+    Ok(match family.filter(|_| number > 0.0) {
+        Some(units) => units.iter().find_map(whole).unwrap_or_else(|| format!("{number}{}", known.unit)),
+        None => number.to_string(),
+    })
+}
+
+/// Adds the values that an enum setting accepts to the error about an invalid one.
+pub(crate) fn with_choices(name: &str, error: SqlError) -> SqlError {
+    match DESCRIBED.get(&name.to_lowercase()).map(|known| known.rest[4].1.trim_matches(['{', '}'])) {
+        None | Some("") => error,
+        Some(choices) => error.with_hint(format!("Available values: {}.", choices.replace(',', ", "))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn amounts_are_shown_in_their_greatest_unit() {
+        for (name, value, shown) in [
+            ("work_mem", "65536", "64MB"),
+            ("work_mem", "1.5MB", "1536kB"),
+            ("temp_buffers", "1024", "8MB"),
+            ("vacuum_cost_delay", "2.5", "2500us"),
+            ("log_temp_files", "-1", "-1"),
+            ("random_page_cost", "1.10", "1.1"),
+        ] {
+            assert_eq!(canonical_amount(name, value).unwrap(), shown);
+        }
+        assert!(canonical_amount("work_mem", "1").is_err() && canonical_amount("work_mem", "5s").is_err());
+    }
+}

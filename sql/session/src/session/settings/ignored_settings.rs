@@ -1,0 +1,177 @@
+//! PostgreSQL settings that have no effect here: those of its planner, memory, vacuum and logging. Pure logic, without
+//! I/O.
+//!
+//! They are accepted, validated and shown, so that applications that set them keep working. Names and defaults are from
+//! PostgreSQL 15. No setting that would change a result is among them, except that `enable_indexscan = off` makes a
+//! search of a vector index exact.
+
+use std::sync::LazyLock;
+
+/// Boolean settings, as `name=default`.
+const SWITCHES: &str = "\
+    debug_pretty_print=on debug_print_parse=off debug_print_plan=off debug_print_rewritten=off enable_async_append=on \
+    enable_bitmapscan=on enable_gathermerge=on enable_hashagg=on enable_hashjoin=on enable_incremental_sort=on \
+    enable_indexonlyscan=on enable_indexscan=on enable_material=on enable_memoize=on enable_mergejoin=on enable_nestloop=on \
+    enable_parallel_append=on enable_parallel_hash=on enable_partition_pruning=on enable_partitionwise_aggregate=off \
+    enable_partitionwise_join=off enable_seqscan=on enable_sort=on enable_tidscan=on exit_on_error=off jit_dump_bitcode=off \
+    jit_expressions=on jit_tuple_deforming=on log_executor_stats=off log_parser_stats=off \
+    log_planner_stats=off log_statement_stats=off parallel_leader_participation=on trace_notify=off \
+    trace_sort=off track_activities=on track_io_timing=off track_wal_io_timing=off update_process_title=on \
+    wal_init_zero=on wal_recycle=on";
+
+/// Numeric settings with an optional unit, as `name=default`.
+const AMOUNTS: &str = "\
+    backend_flush_after=0 commit_delay=0 commit_siblings=5 cpu_index_tuple_cost=0.005 \
+    cpu_operator_cost=0.0025 cpu_tuple_cost=0.01 cursor_tuple_fraction=0.1 \
+    effective_cache_size=4GB effective_io_concurrency=1 from_collapse_limit=8 geqo_effort=5 geqo_generations=0 geqo_pool_size=0 \
+    geqo_seed=0 geqo_selection_bias=2 geqo_threshold=12 gin_pending_list_limit=4MB hash_mem_multiplier=2 jit_above_cost=100000 \
+    jit_inline_above_cost=500000 jit_optimize_above_cost=500000 join_collapse_limit=8 log_min_duration_sample=-1 \
+    log_parameter_max_length_on_error=0 log_statement_sample_rate=1 \
+    log_temp_files=-1 log_transaction_sample_rate=0 logical_decoding_work_mem=64MB maintenance_io_concurrency=10 \
+    maintenance_work_mem=64MB max_parallel_maintenance_workers=2 max_parallel_workers=8 max_parallel_workers_per_gather=2 \
+    max_stack_depth=100kB min_parallel_index_scan_size=512kB min_parallel_table_scan_size=8MB parallel_setup_cost=1000 \
+    parallel_tuple_cost=0.1 random_page_cost=4 recursive_worktable_factor=10 seq_page_cost=1 temp_buffers=8MB temp_file_limit=-1 \
+    vacuum_cost_delay=0 vacuum_cost_limit=200 vacuum_cost_page_dirty=20 vacuum_cost_page_hit=1 vacuum_cost_page_miss=2 \
+    vacuum_failsafe_age=1600000000 vacuum_freeze_min_age=50000000 vacuum_freeze_table_age=150000000 \
+    vacuum_multixact_failsafe_age=1600000000 vacuum_multixact_freeze_min_age=5000000 vacuum_multixact_freeze_table_age=150000000 \
+    wal_skip_threshold=2MB work_mem=4MB";
+
+/// Enum settings, as `name=default:allowed,values`.
+const WORDS: &str = "\
+    compute_query_id=auto:auto,regress,on,off constraint_exclusion=partition:partition,on,off \
+    default_toast_compression=pglz:pglz,lz4 force_parallel_mode=off:off,on,regress log_error_verbosity=default:terse,default,verbose \
+    log_min_error_statement=error:debug5,debug4,debug3,debug2,debug1,info,notice,warning,error,log,fatal,panic \
+    log_min_messages=warning:debug5,debug4,debug3,debug2,debug1,info,notice,warning,error,log,fatal,panic \
+    wal_compression=off:pglz,lz4,zstd,on,off";
+
+/// String settings, as `name=default`.
+const TEXTS: &str = "\
+    backtrace_functions= dynamic_library_path=$libdir local_preload_libraries= session_preload_libraries= temp_tablespaces= \
+    wal_consistency_checking=";
+
+/// Settings of a PostgreSQL server that no session can change, as `name=value`. Monitoring and migration tools read
+/// them. Those that announce a facility, such as `wal_level` and `fsync`, say whether FlareDB has it.
+const SERVER: &str = "\
+    archive_command= archive_mode=off archive_timeout=0 autovacuum=on autovacuum_analyze_scale_factor=0.1 \
+    autovacuum_analyze_threshold=50 autovacuum_freeze_max_age=200000000 autovacuum_max_workers=3 \
+    autovacuum_multixact_freeze_max_age=400000000 autovacuum_naptime=1min autovacuum_vacuum_cost_delay=2ms \
+    autovacuum_vacuum_cost_limit=-1 autovacuum_vacuum_insert_scale_factor=0.2 \
+    autovacuum_vacuum_insert_threshold=1000 autovacuum_vacuum_scale_factor=0.2 autovacuum_vacuum_threshold=50 \
+    autovacuum_work_mem=-1 checkpoint_completion_target=0.9 checkpoint_timeout=5min cluster_name= data_checksums=on \
+    data_directory_mode=0700 \
+    debug_assertions=off fsync=on full_page_writes=on hot_standby=off hot_standby_feedback=off huge_pages=off \
+    log_checkpoints=off log_destination=stderr log_timezone=UTC logging_collector=off max_function_args=100 \
+    max_locks_per_transaction=64 max_logical_replication_workers=0 max_pred_locks_per_transaction=64 \
+    max_replication_slots=200 max_slot_wal_keep_size=-1 max_wal_size=1GB max_worker_processes=8 min_wal_size=80MB \
+    segment_size=1GB shared_buffers=128MB shared_preload_libraries= synchronous_standby_names= \
+    track_activity_query_size=1kB track_commit_timestamp=off unix_socket_directories= wal_block_size=8192 \
+    wal_buffers=4MB wal_keep_size=0 wal_level=logical wal_log_hints=off wal_segment_size=16MB";
+
+/// The type of a setting's value.
+enum Form {
+    Switch,
+    Amount,
+    Word(Vec<&'static str>),
+    Text,
+    Fixed,
+}
+
+/// A setting without effect.
+pub(crate) struct IgnoredSetting {
+    /// The setting's name.
+    pub name: &'static str,
+    /// The setting's default value.
+    pub default: &'static str,
+    form: Form,
+}
+
+static ALL: LazyLock<Vec<IgnoredSetting>> = LazyLock::new(|| {
+    let read = |list: &'static str, form: fn(&'static str) -> (&'static str, Form)| {
+        list.split_ascii_whitespace().filter_map(move |item| {
+            let (name, rest) = item.split_once('=')?;
+            let (default, form) = form(rest);
+            Some(IgnoredSetting { name, default, form })
+        })
+    };
+    let words = |rest: &'static str| {
+        let (default, words) = rest.split_once(':').unwrap_or((rest, ""));
+        (default, Form::Word(words.split(',').collect()))
+    };
+    let mut all: Vec<IgnoredSetting> = read(SWITCHES, |rest| (rest, Form::Switch))
+        .chain(read(AMOUNTS, |rest| (rest, Form::Amount)))
+        .chain(read(WORDS, words))
+        .chain(read(TEXTS, |rest| (rest, Form::Text)))
+        .chain(read(SERVER, |rest| (rest, Form::Fixed)))
+        .collect();
+    all.sort_by_key(|idle| idle.name);
+    all
+});
+
+/// Returns all no-effect settings, sorted by name.
+pub(crate) fn all() -> &'static [IgnoredSetting] {
+    &ALL
+}
+
+/// Finds a setting by name, ignoring case.
+pub(crate) fn find(name: &str) -> Option<&'static IgnoredSetting> {
+    ALL.iter().find(|idle| idle.name.eq_ignore_ascii_case(name))
+}
+
+impl IgnoredSetting {
+    /// Returns whether the setting can only be read.
+    pub(crate) fn is_fixed(&self) -> bool {
+        matches!(self.form, Form::Fixed)
+    }
+
+    /// Returns a value as SHOW prints it; `None` if it is invalid for the setting.
+    pub(crate) fn checked(&self, value: &str) -> Option<String> {
+        let value = value.trim();
+        match &self.form {
+            Form::Text | Form::Fixed => Some(value.to_owned()),
+            Form::Switch => switch(value).map(|on| if on { "on" } else { "off" }.to_owned()),
+            Form::Word(words) => {
+                let lower = value.to_lowercase();
+                let same = |word: &str| switch(&lower).is_some_and(|on| word == if on { "on" } else { "off" });
+                words.iter().find(|word| **word == lower || same(word)).map(|word| (*word).to_owned())
+            }
+            Form::Amount => {
+                let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic()).trim_end();
+                let unit = &value[digits.len()..];
+                let units = ["", "B", "kB", "MB", "GB", "TB", "us", "ms", "s", "min", "h", "d"];
+                let known = units.contains(&unit.trim()) && digits.parse::<f64>().is_ok_and(f64::is_finite);
+                known.then(|| value.to_owned())
+            }
+        }
+    }
+}
+
+/// Parses a boolean like PostgreSQL's `parse_bool`, which accepts unique prefixes.
+pub(crate) fn switch(value: &str) -> Option<bool> {
+    let lower = value.to_lowercase();
+    let begins = |word: &str, least: usize| lower.len() >= least && word.starts_with(&lower);
+    match lower.as_str() {
+        "1" | "on" => Some(true),
+        "0" => Some(false),
+        _ if begins("true", 1) || begins("yes", 1) => Some(true),
+        _ if begins("false", 1) || begins("no", 1) || begins("off", 2) => Some(false),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_checked() {
+        let value = |name: &str, value: &str| find(name).unwrap().checked(value);
+        assert_eq!(value("enable_seqscan", "FALSE").as_deref(), Some("off"));
+        assert_eq!(value("Maintenance_Work_Mem", "1GB").as_deref(), Some("1GB"));
+        assert_eq!(value("random_page_cost", "1.1").as_deref(), Some("1.1"));
+        assert_eq!(value("force_parallel_mode", "1").as_deref(), Some("on"));
+        assert_eq!(value("constraint_exclusion", "sometimes"), None);
+        assert_eq!(find("max_replication_slots").unwrap().default, replication::slots::MAX_SLOTS.to_string());
+        assert_eq!(value("random_page_cost", "cheap"), None);
+        assert!(find("array_nulls").is_none() && all().iter().all(|idle| idle.checked(idle.default).is_some()));
+    }
+}

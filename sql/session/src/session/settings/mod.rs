@@ -1,0 +1,935 @@
+//! A session's settings: SET, SHOW and RESET, and the changes that ParameterStatus reports to the client. Pure logic,
+//! without I/O.
+
+pub(super) mod connection_settings;
+pub(super) mod descriptions;
+mod identity;
+mod ignored_settings;
+pub(super) mod log_settings;
+pub(super) mod search_path;
+pub(super) mod start_options;
+mod system;
+mod time_zone;
+pub(super) mod values;
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
+
+use catalog::{
+    Roles,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    oids,
+    role::POSTGRES_OID,
+    snapshot::SessionRoles,
+    types::FormatSettings,
+};
+use executor::plan_cache::PlanCacheMode;
+use planner::plan::ColumnarMode;
+use table::write::Isolation;
+
+use self::{
+    connection_settings::ConnectionSettings,
+    descriptions::{DESCRIBED, canonical_amount, flags_of, in_unit, with_choices},
+    ignored_settings::IgnoredSetting,
+    log_settings::{LogSettings, TRACE_SAMPLE_RATE},
+    values::{
+        check_custom_name, check_threshold, date_format, date_style, duration, interval_style, invalid, is_custom_name,
+        seed, shown_duration, timeout, unchangeable, unrecognized,
+    },
+};
+
+pub(super) use self::system::SystemAssignment;
+
+pub use pg::session_snapshot::SERVER_VERSION;
+/// Maximum number of custom settings, such as `app.user`, in a session.
+const MAX_CUSTOM: usize = 1000;
+
+/// The values that a setting accepts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// A read-only setting, which can be shown but not changed.
+    Fixed,
+    /// Any text. It is stored and shown, but may have no effect here.
+    Free,
+    /// One of the listed words, which are in lower case.
+    OneOf(&'static [&'static str]),
+    /// Only the default value is supported. Setting another one fails with 0A000.
+    DefaultOnly,
+    /// A name of the locale "C". Setting another locale fails with 0A000.
+    CLocale,
+    /// An integer within these bounds.
+    Integer(i32, i32),
+    /// A duration with an optional unit; the default unit is milliseconds.
+    Duration,
+    /// Like `Duration`, but at least 1 ms.
+    PositiveDuration,
+    /// An option of the client's socket. It is shown as a plain number in the setting's unit, and 0 selects the default.
+    SocketOption,
+    /// A time zone name or a UTC offset.
+    TimeZone,
+    /// How dates are written, and the order of day, month and year.
+    DateStyle,
+    /// The client encoding: only UTF-8, under any of its names.
+    Encoding,
+    /// A list of schema names.
+    SearchPath,
+    /// The name of a text search configuration.
+    TextSearch,
+    /// Like `Duration`, or -1 for "off".
+    DurationOrOff,
+    /// Bytes with an optional unit, or -1 for "no limit".
+    BytesOrUnlimited,
+    /// A number from 0 to 1.
+    Fraction,
+    /// A seed for `random()`, which is not kept.
+    Seed,
+}
+
+struct Row {
+    name: &'static str,
+    default: &'static str,
+    kind: Kind,
+    reported: bool,
+}
+
+/// The name of the setting whose value `replica` turns off rules, foreign key checks and ordinary triggers.
+const REPLICATION_ROLE: &str = "session_replication_role";
+
+const BOOL: Kind = Kind::OneOf(&["on", "off"]);
+
+const fn row(name: &'static str, default: &'static str, kind: Kind, reported: bool) -> Row {
+    Row { name, default, kind, reported }
+}
+
+/// The built-in settings, under PostgreSQL's spelling of their names.
+const ROWS: &[Row] = &[
+    row("application_name", "", Kind::Free, true),
+    row("client_encoding", "UTF8", Kind::Encoding, true),
+    row("DateStyle", "ISO, MDY", Kind::DateStyle, true),
+    row("default_transaction_read_only", "off", BOOL, true),
+    row("in_hot_standby", "off", Kind::Fixed, true),
+    row("integer_datetimes", "on", Kind::Fixed, true),
+    row("IntervalStyle", "postgres", Kind::OneOf(INTERVAL_STYLES), true),
+    row(IS_SUPERUSER, "on", Kind::Fixed, true),
+    row("server_encoding", "UTF8", Kind::Fixed, true),
+    row("server_version", SERVER_VERSION, Kind::Fixed, true),
+    row("server_version_num", pg::session_snapshot::SERVER_VERSION_NUM, Kind::Fixed, false),
+    row(SESSION_AUTHORIZATION, "postgres", Kind::Fixed, true),
+    row(ROLE, "none", Kind::Fixed, false),
+    row("standard_conforming_strings", "on", Kind::DefaultOnly, true),
+    row("TimeZone", "UTC", Kind::TimeZone, true),
+    row("bytea_output", "hex", Kind::OneOf(&["hex", "escape"]), false),
+    row("extra_float_digits", "1", Kind::Integer(-15, 3), false),
+    row(SEARCH_PATH, "\"$user\", public", Kind::SearchPath, false),
+    row(TEXT_SEARCH, pg::languages::DEFAULT, Kind::TextSearch, false),
+    row("statement_timeout", "0", Kind::Duration, false),
+    row("lock_timeout", "0", Kind::Duration, false),
+    row("idle_in_transaction_session_timeout", "0", Kind::Duration, false),
+    row("idle_session_timeout", "0", Kind::Duration, false),
+    row("wal_sender_timeout", "1min", Kind::Duration, false),
+    row("client_min_messages", "notice", Kind::OneOf(MESSAGES), false),
+    row("default_transaction_isolation", "read committed", Kind::OneOf(LEVELS), false),
+    row("transaction_isolation", "read committed", Kind::OneOf(LEVELS), false),
+    row("transaction_read_only", "off", BOOL, false),
+    row("transaction_deferrable", "off", BOOL, false),
+    row("default_transaction_deferrable", "off", BOOL, false),
+    row("synchronous_commit", "on", Kind::OneOf(COMMIT_LEVELS), false),
+    row(REPLICATION_ROLE, "origin", Kind::OneOf(&["origin", "replica", "local"]), false),
+    row("row_security", "on", BOOL, false),
+    row("password_encryption", "scram-sha-256", Kind::OneOf(&["md5", "scram-sha-256"]), false),
+    row("lo_compat_privileges", "off", BOOL, false),
+    row("check_function_bodies", "on", BOOL, false),
+    row("default_table_access_method", "heap", Kind::Free, false),
+    row("default_tablespace", "", Kind::Free, false),
+    row("escape_string_warning", "on", BOOL, false),
+    row("jit", "off", BOOL, false),
+    row("max_identifier_length", "63", Kind::Fixed, false),
+    row("max_index_keys", "32", Kind::Fixed, false),
+    row("geqo", "on", BOOL, false),
+    row("xmloption", "content", Kind::OneOf(&["content", "document"]), false),
+    row("lc_collate", "C", Kind::Fixed, false),
+    row("lc_ctype", "C.UTF-8", Kind::Fixed, false),
+    row("lc_messages", "C", Kind::Free, false),
+    row("max_connections", "100", Kind::Fixed, false),
+    row("max_wal_senders", "100", Kind::Fixed, false),
+    row("superuser_reserved_connections", "3", Kind::Fixed, false),
+    row("port", "5432", Kind::Fixed, false),
+    row("ssl", "off", Kind::Fixed, false),
+    row("max_prepared_transactions", "0", Kind::Fixed, false),
+    row("block_size", "8192", Kind::Fixed, false),
+    row("synchronize_seqscans", "on", BOOL, false),
+    row("tcp_keepalives_idle", "60", Kind::SocketOption, false),
+    row("tcp_keepalives_interval", "10", Kind::SocketOption, false),
+    row("tcp_keepalives_count", "3", Kind::SocketOption, false),
+    row("tcp_user_timeout", "0", Kind::SocketOption, false),
+    row("client_connection_check_interval", "10s", Kind::Duration, false),
+    row(WITH_OIDS, "off", Kind::DefaultOnly, false),
+    row("ssl_renegotiation_limit", "0", Kind::Integer(0, 0), false),
+    row("array_nulls", "on", Kind::DefaultOnly, false),
+    row("transform_null_equals", "off", Kind::DefaultOnly, false),
+    row("quote_all_identifiers", "off", Kind::DefaultOnly, false),
+    row("backslash_quote", "safe_encoding", Kind::DefaultOnly, false),
+    row("timezone_abbreviations", "Default", Kind::DefaultOnly, false),
+    row("xmlbinary", "base64", Kind::OneOf(&["base64", "hex"]), false),
+    row("gin_fuzzy_search_limit", "0", Kind::DefaultOnly, false),
+    row("lc_monetary", "C", Kind::CLocale, false),
+    row("lc_numeric", "C", Kind::CLocale, false),
+    row("lc_time", "C", Kind::CLocale, false),
+    row(READ_FROM, "leader", Kind::OneOf(&["leader", "nearest"]), false),
+    row(COLUMNAR, "auto", Kind::OneOf(&["auto", "force", "off"]), false),
+    row("plan_cache_mode", "auto", Kind::OneOf(&["auto", "force_generic_plan", "force_custom_plan"]), false),
+    row(STATISTICS_TARGET, "100", Kind::Integer(1, 10_000), false),
+    row(FETCH_CONSISTENCY, "cache", Kind::OneOf(&["none", "cache", "snapshot"]), false),
+    row("track_counts", "on", Kind::DefaultOnly, false),
+    row("track_functions", "none", Kind::OneOf(&["none", "pl", "all"]), false),
+    row(SEED, "unavailable", Kind::Seed, false),
+    row("deadlock_timeout", "1s", Kind::PositiveDuration, false),
+    row("log_connections", "off", BOOL, false),
+    row("log_disconnections", "off", BOOL, false),
+    row("log_duration", "off", BOOL, false),
+    row("log_lock_waits", "off", BOOL, false),
+    row("log_min_duration_statement", "-1", Kind::DurationOrOff, false),
+    row("log_parameter_max_length", "-1", Kind::BytesOrUnlimited, false),
+    row("log_replication_commands", "off", BOOL, false),
+    row("log_statement", "none", Kind::OneOf(&["none", "ddl", "mod", "all"]), false),
+    row(TRACE_SAMPLE_RATE, "0", Kind::Fraction, false),
+    row(replication::slots::KEEP_TIME, replication::slots::DEFAULT_KEEP_TIME, Kind::Fixed, false),
+];
+
+/// The settings in [`ROWS`] that are accepted but have no effect. The module `ignored_settings` lists more of them.
+const IGNORED: [&str; 3] = ["geqo", "jit", "synchronous_commit"];
+
+/// Returns the default of a setting that FlareDB accepts and ignores; `None` for any other name.
+pub(super) fn default_of_ignored(name: &str) -> Option<&'static str> {
+    match place(name).ok()? {
+        SettingSlot::BuiltIn(at) => IGNORED.contains(&ROWS[at].name).then_some(ROWS[at].default),
+        SettingSlot::Ignored(idle) => Some(idle.default),
+        SettingSlot::Custom(_) => None,
+    }
+}
+
+/// The setting that decides between a PL/pgSQL variable and a column of the same name.
+const VARIABLE_CONFLICT: &str = "plpgsql.variable_conflict";
+
+/// Whether only a superuser may change the setting.
+pub(super) fn needs_superuser(name: &str) -> bool {
+    [TRACE_SAMPLE_RATE, VARIABLE_CONFLICT].iter().any(|own| name.eq_ignore_ascii_case(own))
+        || descriptions::context_of(name).starts_with("superuser")
+}
+
+/// The names of the settings that show the session's [`Identity`]. Only [`Settings::assume`] changes them.
+pub(super) const ROLE: &str = "role";
+pub(super) const SESSION_AUTHORIZATION: &str = "session_authorization";
+const IS_SUPERUSER: &str = "is_superuser";
+
+/// Returns [`ROLE`] or [`SESSION_AUTHORIZATION`] if `name` is a spelling of it.
+pub(super) fn identity_setting(name: &str) -> Option<&'static str> {
+    [ROLE, SESSION_AUTHORIZATION].into_iter().find(|known| known.eq_ignore_ascii_case(name))
+}
+
+/// The setting with the schemas in which unqualified names are resolved.
+pub(super) const SEARCH_PATH: &str = "search_path";
+/// The setting with the default text search configuration.
+pub(super) const TEXT_SEARCH: &str = "default_text_search_config";
+/// The setting with the length of the lists of values that ANALYZE collects.
+pub(super) const STATISTICS_TARGET: &str = "default_statistics_target";
+/// The setting that says how long a transaction keeps the cumulative statistics that it has read.
+pub(super) const FETCH_CONSISTENCY: &str = "stats_fetch_consistency";
+/// The setting whose assignment calls `setseed`.
+pub(super) const SEED: &str = "seed";
+/// A setting that old dumps turn off.
+const WITH_OIDS: &str = "default_with_oids";
+/// The setting that chooses between current reads from leaders and stale reads from the nearest replica.
+const READ_FROM: &str = "flaredb.read_from";
+/// The setting that controls which parts of a query run in the columnar engine instead of the row executor.
+const COLUMNAR: &str = "flaredb.columnar";
+/// The settings that analysis and constant folding read, beside the search path and the user.
+const ANALYSIS_SETTINGS: [&str; 8] = [
+    "TimeZone",
+    "DateStyle",
+    "IntervalStyle",
+    TEXT_SEARCH,
+    "bytea_output",
+    "extra_float_digits",
+    "xmlbinary",
+    "xmloption",
+];
+
+const INTERVAL_STYLES: &[&str] = &["postgres", "postgres_verbose", "sql_standard", "iso_8601"];
+/// The values of `client_min_messages`, from the least to the most severe.
+const MESSAGES: &[&str] = &["debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error"];
+/// A value of `client_min_messages` that PostgreSQL accepts without listing it. It lets notices through, but no logs.
+const INFO: &str = "info";
+/// The values of `synchronous_commit`. Every commit waits for a majority of its replicas, whichever is set.
+const COMMIT_LEVELS: &[&str] = &["local", "remote_write", "remote_apply", "on", "off"];
+const LEVELS: &[&str] = &["read uncommitted", "read committed", "repeatable read", "serializable"];
+
+/// A session's settings.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    values: Arc<StoredValues>,
+    start: Arc<StoredValues>,
+    /// `pg_settings.source` of each setting that got a value at login, by its name in lower case.
+    start_sources: Arc<BTreeMap<String, &'static str>>,
+    /// How each custom setting with a capital letter was first spelled, by its name in lower case.
+    spellings: Arc<BTreeMap<String, String>>,
+    /// The settings for the input and output formats of values.
+    pub format: FormatSettings,
+    /// The parsed search path.
+    path: Arc<[String]>,
+    /// The parsed values of the settings that statements read often.
+    pub(super) typed: ParsedSettings,
+    /// The saved state of each running function with a SET clause or SECURITY DEFINER, the innermost last.
+    frames: Vec<Frame>,
+    /// The concatenated values of the settings that affect statement analysis. It is part of the plan cache's key.
+    pub(super) analysis_key: Arc<str>,
+    /// A counter that is incremented when a setting changes, so that caches derived from `format` can be invalidated.
+    pub(super) generation: u64,
+    /// The cluster-wide values set by ALTER SYSTEM, which are stored in the catalog's `Roles` record. They apply unless
+    /// the session has set its own value.
+    system: Option<Arc<Roles>>,
+    /// The parsed settings of the client's socket.
+    pub(super) connection: ConnectionSettings,
+    /// Whether LOAD has reserved the prefix `plpgsql.` for that language's own settings.
+    reserves_plpgsql: bool,
+}
+
+/// The functions whose calls are counted: the values of `track_functions`.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum TrackFunctions {
+    None,
+    Procedural,
+    All,
+}
+
+/// The typed values of frequently read settings. They are parsed once, when a setting changes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ParsedSettings {
+    pub statement_timeout: Option<Duration>,
+    pub lock_timeout: Option<Duration>,
+    pub idle_in_transaction_timeout: Option<Duration>,
+    pub idle_session_timeout: Option<Duration>,
+    pub default_isolation: Isolation,
+    pub default_read_only: bool,
+    pub default_deferrable: bool,
+    /// Whether read-only statements and transactions read from the nearest replica, at a snapshot a few seconds old.
+    pub reads_nearest: bool,
+    pub columnar: ColumnarMode,
+    pub plan_cache_mode: PlanCacheMode,
+    pub client_encoding: pg::Encoding,
+    pub log: LogSettings,
+    pub track_functions: TrackFunctions,
+    row_security: bool,
+    replica: bool,
+}
+
+/// The oids of the session user (SET SESSION AUTHORIZATION) and of the role chosen by SET ROLE, if any.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Identity {
+    pub session_user: u32,
+    pub role: Option<u32>,
+}
+
+#[derive(Clone, Debug)]
+struct Frame {
+    /// The oid and name of the function's owner, if it is SECURITY DEFINER.
+    user: Option<(u32, String)>,
+    /// The settings that the function's SET clauses change, with the values to restore. `None` is an inherited value.
+    outer: Vec<(String, Option<String>)>,
+    /// The values whose roles to restore, if a SET clause changes `role` or `session_authorization`.
+    outer_roles: Option<Arc<StoredValues>>,
+    /// True for a security-restricted operation, which must leave nothing behind that runs as the session's user.
+    is_restricted: bool,
+}
+
+/// The values of the built-in settings by their index in [`ROWS`], and those of custom settings such as `app.user`.
+#[derive(Clone, Debug)]
+struct StoredValues {
+    rows: Vec<String>,
+    /// Whether each of `rows` was set by the session, its client, its role or its database. The others follow ALTER SYSTEM.
+    assigned: [bool; ROWS.len()],
+    own: BTreeMap<String, String>,
+    identity: Identity,
+}
+
+impl StoredValues {
+    fn analysis_key(&self) -> Arc<str> {
+        ANALYSIS_SETTINGS.map(|name| &*self.rows[PLACES[name]]).join("\0").into()
+    }
+}
+
+/// The values of all settings at one time.
+#[derive(Clone, Debug)]
+pub struct Values(Arc<StoredValues>);
+
+impl Values {
+    /// Applies RESET ALL: restores the values with which the session began, except for the user and the role.
+    pub fn reset_all(&mut self, settings: &Settings) {
+        let old = std::mem::replace(&mut self.0, Arc::clone(&settings.start));
+        let new = Arc::make_mut(&mut self.0);
+        new.identity = old.identity;
+        for name in [SESSION_AUTHORIZATION, ROLE, IS_SUPERUSER] {
+            if let Ok(SettingSlot::BuiltIn(at)) = place(name) {
+                new.rows[at].clone_from(&old.rows[at]);
+            }
+        }
+    }
+
+    /// Copies one setting's current value from `settings`.
+    pub fn take_over(&mut self, name: &str, settings: &Settings) {
+        if name.eq_ignore_ascii_case(SESSION_AUTHORIZATION) {
+            Arc::make_mut(&mut self.0).identity = settings.identity();
+            self.take_over(ROLE, settings);
+        } else if name.eq_ignore_ascii_case(ROLE) {
+            Arc::make_mut(&mut self.0).identity.role = settings.identity().role;
+            self.take_over(IS_SUPERUSER, settings);
+        }
+        let held = Arc::make_mut(&mut self.0);
+        match place(name) {
+            Ok(SettingSlot::BuiltIn(at)) => {
+                held.rows[at].clone_from(&settings.values.rows[at]);
+                held.assigned[at] = settings.values.assigned[at];
+            }
+            Ok(SettingSlot::Custom(name)) => {
+                let value = settings.values.own.get(&name).cloned().unwrap_or_default();
+                held.own.insert(name, value);
+            }
+            Ok(SettingSlot::Ignored(idle)) => {
+                let value = settings.values.own.get(idle.name).map_or(idle.default, String::as_str);
+                held.own.insert(idle.name.to_owned(), value.to_owned());
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+/// Where a setting's value is stored.
+enum SettingSlot {
+    /// A built-in setting, with its index in [`ROWS`].
+    BuiltIn(usize),
+    /// A custom setting, with its dotted name in lower case.
+    Custom(String),
+    /// A PostgreSQL setting that FlareDB accepts but ignores. Its value is stored with those of the custom settings.
+    Ignored(&'static IgnoredSetting),
+}
+
+static PLACES: LazyLock<HashMap<&'static str, usize>> =
+    LazyLock::new(|| ROWS.iter().enumerate().map(|(at, row)| (row.name, at)).collect());
+
+fn place(name: &str) -> SqlResult<SettingSlot> {
+    // `SET TIME ZONE` and old clients spell this name differently.
+    let name = if name.eq_ignore_ascii_case("timezone") { "TimeZone" } else { name };
+    // Try a hash lookup of the exact spelling before the case-insensitive search. Internal lookups are frequent.
+    let at = PLACES.get(name).copied();
+    if let Some(at) = at.or_else(|| ROWS.iter().position(|row| row.name.eq_ignore_ascii_case(name))) {
+        return Ok(SettingSlot::BuiltIn(at));
+    }
+    if let Some(idle) = ignored_settings::find(name) {
+        return Ok(SettingSlot::Ignored(idle));
+    }
+    let lower = name.to_lowercase();
+    if is_custom_name(&lower) && !lower.starts_with("flaredb.") {
+        return Ok(SettingSlot::Custom(lower));
+    }
+    // `pg_settings` must not list this setting, because pg_dump would then set it.
+    if lower == "restrict_nonsystem_relation_kind" {
+        return Err(SqlError::unsupported(format!("the setting {lower}")));
+    }
+    Err(unrecognized(name))
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        let default = |name: &str| ROWS[PLACES[name]].default;
+        let values = Arc::new(StoredValues {
+            rows: ROWS.iter().map(|row| row.default.to_owned()).collect(),
+            assigned: [false; ROWS.len()],
+            own: BTreeMap::new(),
+            identity: Identity { session_user: POSTGRES_OID, role: None },
+        });
+        let path = Arc::new(["$user".to_owned(), "public".to_owned()]);
+        let (start, format) = (Arc::clone(&values), FormatSettings::default());
+        let typed = ParsedSettings {
+            statement_timeout: None,
+            lock_timeout: None,
+            idle_in_transaction_timeout: None,
+            idle_session_timeout: None,
+            default_isolation: Isolation::ReadCommitted,
+            default_read_only: false,
+            default_deferrable: false,
+            reads_nearest: false,
+            columnar: ColumnarMode::Auto,
+            plan_cache_mode: PlanCacheMode::Auto,
+            client_encoding: pg::Encoding::default(),
+            log: LogSettings::parse(default),
+            track_functions: TrackFunctions::None,
+            row_security: true,
+            replica: false,
+        };
+        Settings {
+            analysis_key: values.analysis_key(),
+            values,
+            start,
+            start_sources: Arc::default(),
+            spellings: Arc::default(),
+            format,
+            path,
+            typed,
+            frames: Vec::new(),
+            generation: 0,
+            system: None,
+            connection: ConnectionSettings::parse(default),
+            reserves_plpgsql: false,
+        }
+    }
+}
+
+impl Settings {
+    /// Makes the current values the session's initial values, to which RESET returns.
+    pub(super) fn begin(&mut self, sources: BTreeMap<String, &'static str>) {
+        self.start = Arc::clone(&self.values);
+        self.start_sources = Arc::new(sources);
+    }
+    /// Returns where a setting's initial value came from, in the words of `pg_settings.source`.
+    pub(super) fn start_source(&self, name: &str) -> &'static str {
+        let is_of_cluster = self.system.as_ref().is_some_and(|roles| roles.system_settings.contains_key(name));
+        let fallback = if is_of_cluster { "configuration file" } else { "default" };
+        self.start_sources.get(&name.to_lowercase()).copied().unwrap_or(fallback)
+    }
+    pub(super) fn identity(&self) -> Identity {
+        self.values.identity
+    }
+    pub(super) fn first_identity(&self) -> Identity {
+        self.start.identity
+    }
+    /// Returns the oid and name of the owner of the innermost running SECURITY DEFINER function.
+    pub(super) fn definer(&self) -> Option<&(u32, String)> {
+        self.frames.iter().rev().find_map(|frame| frame.user.as_ref())
+    }
+    pub(super) fn actor(&self) -> SessionRoles {
+        let Identity { session_user, role } = self.identity();
+        let user = self.definer().map(|(oid, _)| *oid).or(role).unwrap_or(session_user);
+        SessionRoles { user, session_user, row_security: self.typed.row_security, replica: self.typed.replica }
+    }
+    /// Switches to an identity that the caller has checked. Returns the changes to report to the client.
+    pub(super) fn assume(&mut self, identity: Identity, roles: &Roles) -> Vec<(String, String)> {
+        Arc::make_mut(&mut self.values).identity = identity;
+        let is_superuser = roles.is_superuser(identity.role.unwrap_or(identity.session_user));
+        let shown = [
+            (SESSION_AUTHORIZATION, roles.name_of(identity.session_user)),
+            (ROLE, identity.role.map_or_else(|| "none".to_owned(), |role| roles.name_of(role))),
+            (IS_SUPERUSER, if is_superuser { "on" } else { "off" }.to_owned()),
+        ];
+        shown.into_iter().filter_map(|(name, value)| self.store(PLACES[name], value)).collect()
+    }
+    /// Makes the innermost frame a security-restricted operation.
+    pub(super) fn restrict(&mut self) {
+        self.frames.last_mut().into_iter().for_each(|frame| frame.is_restricted = true);
+    }
+    /// Returns true within a security-restricted operation.
+    pub(super) fn is_restricted(&self) -> bool {
+        self.frames.iter().any(|frame| frame.is_restricted)
+    }
+    /// Returns the number of running functions with a SET clause or SECURITY DEFINER.
+    pub(super) fn frames(&self) -> usize {
+        self.frames.len()
+    }
+    /// Applies a function's SET clauses and SECURITY DEFINER user. Even after an error, the caller must undo them with
+    /// `leave_frames`.
+    pub(super) fn enter_frame(&mut self, settings: &[(&str, String)], user: Option<(u32, String)>) -> SqlResult<()> {
+        let own_value = |name: &str| match place(name) {
+            Ok(SettingSlot::BuiltIn(at)) if !self.values.assigned[at] => None,
+            _ => Some(self.show(name).unwrap_or_default().to_owned()),
+        };
+        let outer = settings.iter().map(|(name, _)| ((*name).to_owned(), own_value(name)));
+        let outer = outer.collect();
+        self.frames.push(Frame { user, outer, outer_roles: None, is_restricted: false });
+        self.name_users();
+        settings.iter().try_for_each(|(name, value)| self.set(name, value).map(drop))
+    }
+    /// Like `assume`, until the innermost running function returns.
+    pub(super) fn assume_in_frame(&mut self, identity: Identity, roles: &Roles) {
+        if let Some(frame) = self.frames.last_mut() {
+            frame.outer_roles.get_or_insert_with(|| Arc::clone(&self.values));
+        }
+        self.assume(identity, roles);
+    }
+    /// Undoes the SET clauses and SECURITY DEFINER users of nested function calls, innermost first, until only `depth`
+    /// frames remain.
+    pub(super) fn leave_frames(&mut self, depth: usize) {
+        while self.frames.len() > depth
+            && let Some(frame) = self.frames.pop()
+        {
+            // Restore the values from before the function's SET clauses. Ignore errors: if a setting cannot be
+            // restored, the SET clause could not change it either.
+            for (name, value) in &frame.outer {
+                match value {
+                    Some(value) => drop(self.set(name, value)),
+                    None => self.inherit(name),
+                }
+            }
+            if let Some(outer) = frame.outer_roles {
+                Arc::make_mut(&mut self.values).identity = outer.identity;
+                for at in [SESSION_AUTHORIZATION, ROLE, IS_SUPERUSER].map(|name| PLACES[name]) {
+                    self.store(at, outer.rows[at].clone());
+                }
+            }
+            self.name_users();
+        }
+    }
+    /// Lets a setting's current value outlast the SET clauses of the running functions, as SET without LOCAL does.
+    pub(super) fn keep_after_frames(&mut self, name: &str) {
+        for frame in &mut self.frames {
+            frame.outer.retain(|(own, _)| !own.eq_ignore_ascii_case(name));
+            frame.outer_roles.take_if(|_| identity_setting(name).is_some());
+        }
+    }
+
+    fn name_users(&mut self) {
+        let [session, role] = [SESSION_AUTHORIZATION, ROLE].map(|name| self.values.rows[PLACES[name]].as_str());
+        let current = self.definer().map_or(if role == "none" { session } else { role }, |(_, name)| name);
+        self.format.user = pg::User { current: current.into(), session: session.into(), ..Default::default() };
+    }
+    /// Returns the name and value of each setting that ParameterStatus reports.
+    pub fn reported(&self) -> Vec<(String, String)> {
+        let reported = ROWS.iter().zip(&self.values.rows).filter(|(row, _)| row.reported);
+        reported.map(|(row, value)| (row.name.to_owned(), value.clone())).collect()
+    }
+    /// Returns a setting's name as SHOW's column header spells it: `DateStyle` for `datestyle`.
+    pub(super) fn spelling(&self, name: &str) -> String {
+        match place(name) {
+            Ok(SettingSlot::BuiltIn(at)) => ROWS[at].name.to_owned(),
+            Ok(SettingSlot::Ignored(idle)) => idle.name.to_owned(),
+            Ok(SettingSlot::Custom(key)) => self.spellings.get(&key).cloned().unwrap_or(key),
+            Err(_) => name.to_lowercase(),
+        }
+    }
+    /// Stores the value of the custom setting `key`. A new one keeps the spelling of `name` for the whole session.
+    fn store_custom(&mut self, key: String, name: &str, value: String) {
+        if name != key && !self.values.own.contains_key(&key) && pg::extensions::default_setting(&key).is_none() {
+            Arc::make_mut(&mut self.spellings).insert(key.clone(), pg::settings::folded_name(name));
+        }
+        Arc::make_mut(&mut self.values).own.insert(key, value);
+        self.tell_extensions();
+    }
+    /// Returns a setting's value as SHOW prints it. Fails with 42704 for an unknown setting.
+    pub fn show(&self, name: &str) -> SqlResult<&str> {
+        match place(name)? {
+            SettingSlot::BuiltIn(at) => Ok(&self.values.rows[at]),
+            SettingSlot::Custom(own) => {
+                let said = self.values.own.get(&own).map(String::as_str);
+                said.or_else(|| pg::extensions::default_setting(&own)).ok_or_else(|| unrecognized(name))
+            }
+            SettingSlot::Ignored(idle) => Ok(self.values.own.get(idle.name).map_or(idle.default, String::as_str)),
+        }
+    }
+    /// Returns the settings for SHOW ALL. As in PostgreSQL, custom settings are omitted, but not those of extensions.
+    pub fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let rows = ROWS.iter().zip(&self.values.rows).map(|(row, value)| (row.name, value.as_str()));
+        let idle = |idle: &'static IgnoredSetting| {
+            (idle.name, self.values.own.get(idle.name).map_or(idle.default, String::as_str))
+        };
+        let mut all: Vec<_> = rows.chain(ignored_settings::all().iter().map(idle)).collect();
+        all.extend(pg::extensions::settings().map(|(name, default)| (name, self.show(name).unwrap_or(default))));
+        all.retain(|(name, _)| !flags_of(name).any(|flag| flag == "NO_SHOW_ALL"));
+        all.sort_by_key(|(name, _)| name.to_lowercase());
+        all.into_iter()
+    }
+    /// Returns the settings that EXPLAIN (SETTINGS) lists: those of the planner that do not have their defaults.
+    pub(super) fn of_planner(&self) -> Vec<(&'static str, String)> {
+        let default = Settings::default();
+        let is_listed = |name: &str, value: &str| {
+            (name == COLUMNAR || flags_of(name).any(|flag| flag == "EXPLAIN")) && default.show(name).ok() != Some(value)
+        };
+        self.all()
+            .filter(|(name, value)| is_listed(name, value))
+            .map(|(name, value)| (name, value.to_owned()))
+            .collect()
+    }
+    /// Reserves the prefix `plpgsql.`. Removes the custom settings that are not PL/pgSQL's, and returns them.
+    pub(super) fn reserve_plpgsql(&mut self) -> Vec<String> {
+        self.reserves_plpgsql = true;
+        let unknown =
+            Vec::from_iter(self.values.own.keys().filter(|name| check_custom_name(name, true).is_err()).cloned());
+        Arc::make_mut(&mut self.values).own.retain(|name, _| !unknown.contains(name));
+        self.tell_extensions();
+        unknown
+    }
+    /// Runs SET. Returns the change if ParameterStatus reports this setting. Fails with 42704, 42602, 22023 or 55P02.
+    pub fn set(&mut self, name: &str, value: &str) -> SqlResult<Option<(String, String)>> {
+        check_custom_name(name, self.reserves_plpgsql)?;
+        match place(name)? {
+            SettingSlot::BuiltIn(at) => {
+                let value = self.checked(&ROWS[at], value)?;
+                if !self.values.assigned[at] {
+                    Arc::make_mut(&mut self.values).assigned[at] = true;
+                }
+                Ok(self.store(at, value))
+            }
+            SettingSlot::Custom(key)
+                if let Some(value) = pg::extensions::vector_index::checked_setting(&key, value) =>
+            {
+                self.store_custom(key, name, value?);
+                Ok(None)
+            }
+            SettingSlot::Custom(key) => {
+                if self.values.own.len() >= MAX_CUSTOM && !self.values.own.contains_key(&key) {
+                    let message = format!("a session has at most {MAX_CUSTOM} settings of its own");
+                    return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
+                }
+                let is_choice = |choice: &&str| value.eq_ignore_ascii_case(choice);
+                if key == VARIABLE_CONFLICT && !["", "error", "use_variable", "use_column"].iter().any(is_choice) {
+                    return Err(invalid(&key, value).with_hint("Available values: error, use_variable, use_column."));
+                }
+                if pg::extensions::default_setting(&key).is_some() {
+                    check_threshold(&key, value)?;
+                }
+                self.store_custom(key, name, value.to_owned());
+                Ok(None)
+            }
+            SettingSlot::Ignored(idle) if idle.is_fixed() => Err(unchangeable(idle.name)),
+            SettingSlot::Ignored(idle) => {
+                let value = idle.checked(value).ok_or_else(|| with_choices(idle.name, invalid(idle.name, value)))?;
+                let value = canonical_amount(idle.name, &value)?;
+                Arc::make_mut(&mut self.values).own.insert(idle.name.to_owned(), value);
+                self.tell_extensions();
+                Ok(None)
+            }
+        }
+    }
+    /// Overwrites a built-in setting without validation, with a value that comes from the node or the transaction.
+    pub(super) fn put(&mut self, name: &str, value: String) {
+        if let Ok(SettingSlot::BuiltIn(at)) = place(name) {
+            Arc::make_mut(&mut self.values).rows[at] = value;
+        }
+    }
+    /// Runs RESET, which restores the session's initial value. Returns the change to report, if any.
+    pub fn reset(&mut self, name: &str) -> SqlResult<Option<(String, String)>> {
+        check_custom_name(name, self.reserves_plpgsql)?;
+        match place(name)? {
+            SettingSlot::BuiltIn(at) if ROWS[at].kind == Kind::Fixed => Err(unchangeable(ROWS[at].name)),
+            SettingSlot::Ignored(idle) if idle.is_fixed() => Err(unchangeable(idle.name)),
+            SettingSlot::BuiltIn(at) => Ok(self.store_from(&Arc::clone(&self.start), at)),
+            SettingSlot::Custom(key) => {
+                let value = self.start.own.get(&key).cloned();
+                let value = value.or_else(|| pg::extensions::default_setting(&key).map(str::to_owned));
+                self.store_custom(key, name, value.unwrap_or_default());
+                Ok(None)
+            }
+            SettingSlot::Ignored(idle) => {
+                let value = self.start.own.get(idle.name).map_or(idle.default, String::as_str).to_owned();
+                Arc::make_mut(&mut self.values).own.insert(idle.name.to_owned(), value);
+                self.tell_extensions();
+                Ok(None)
+            }
+        }
+    }
+    /// Runs RESET ALL, which keeps the session's user and role. Returns the changes to report.
+    pub fn reset_all(&mut self) -> Vec<(String, String)> {
+        let mut start = Values(Arc::clone(&self.start));
+        start.take_over(SESSION_AUTHORIZATION, self);
+        self.restore(&start)
+    }
+    /// Returns a snapshot of all values, for [`Settings::restore`].
+    pub fn values(&self) -> Values {
+        Values(Arc::clone(&self.values))
+    }
+    /// Restores earlier values, and returns the changes to report. As in PostgreSQL, custom settings created since then
+    /// become empty.
+    pub fn restore(&mut self, values: &Values) -> Vec<(String, String)> {
+        if Arc::ptr_eq(&values.0, &self.values) {
+            return Vec::new();
+        }
+        let held = Arc::make_mut(&mut self.values);
+        held.identity = values.0.identity;
+        for (name, value) in &mut held.own {
+            let default = ignored_settings::find(name).map(|idle| idle.default);
+            let default = default.or_else(|| pg::extensions::default_setting(name)).unwrap_or_default();
+            *value = values.0.own.get(name).map_or(default, String::as_str).to_owned();
+        }
+        self.tell_extensions();
+        self.store_all(&values.0)
+    }
+    /// Removes the custom settings that `values` lacks. A rollback only empties them.
+    pub(super) fn remove_newer_than(&mut self, values: &Values) {
+        if self.values.own.len() > values.0.own.len() {
+            Arc::make_mut(&mut self.values).own.retain(|name, _| values.0.own.contains_key(name));
+            self.tell_extensions();
+        }
+    }
+    /// Returns the schema names in `search_path`, including those of schemas that do not exist.
+    pub(super) fn path(&self) -> &Arc<[String]> {
+        &self.path
+    }
+    /// Returns whether a boolean setting is on.
+    pub fn is_on(&self, name: &str) -> bool {
+        self.show(name).is_ok_and(|value| matches!(value, "on" | "true" | "yes" | "1"))
+    }
+
+    /// Returns whether `client_min_messages` lets a message of this severity through.
+    pub fn shows(&self, severity: Severity) -> bool {
+        let least = self.show("client_min_messages").ok().map(|least| if least == INFO { "notice" } else { least });
+        let least = least.and_then(|least| MESSAGES.iter().position(|known| *known == least));
+        let place = match severity {
+            Severity::Debug => "debug1",
+            Severity::Log => "log",
+            Severity::Notice => "notice",
+            Severity::Warning => "warning",
+            Severity::Info | Severity::Error | Severity::Fatal => return true,
+        };
+        least <= MESSAGES.iter().position(|known| *known == place)
+    }
+
+    /// Copies the custom settings (those with a dot, like `app.user`) and those of XML into `format`, so that functions
+    /// without access to the session can read them.
+    fn tell_extensions(&mut self) {
+        let mut all = self.values.own.clone();
+        let of_xml = ["xmlbinary", "xmloption"].map(|name| (&ROWS[PLACES[name]], &self.values.rows[PLACES[name]]));
+        let changed = of_xml.into_iter().filter(|(row, value)| row.default != value.as_str());
+        all.extend(changed.map(|(row, value)| (row.name.to_owned(), value.clone())));
+        if all != *self.format.extensions {
+            self.format.extensions = Arc::new(all);
+            self.generation += 1;
+        }
+    }
+
+    /// Shows the locale of the database in `lc_collate` and `lc_ctype`.
+    pub(super) fn set_locale(&mut self, locale: pg::collation::DatabaseLocale) {
+        self.store(PLACES["lc_collate"], locale.collate);
+        self.store(PLACES["lc_ctype"], locale.ctype);
+    }
+
+    fn store(&mut self, at: usize, value: String) -> Option<(String, String)> {
+        if self.values.rows[at] == value {
+            return None;
+        }
+        Arc::make_mut(&mut self.values).rows[at] = value;
+        self.generation += 1;
+        if ANALYSIS_SETTINGS.contains(&ROWS[at].name) {
+            self.analysis_key = self.values.analysis_key();
+        }
+        let value = &self.values.rows[at].clone();
+        match ROWS[at].name {
+            "TimeZone" => self.format.time_zone = pg::Zone::named(value).unwrap_or_else(pg::Zone::utc),
+            SEARCH_PATH => self.path = oids::split_list(value).into(),
+            ROLE | SESSION_AUTHORIZATION => self.name_users(),
+            REPLICATION_ROLE => self.typed.replica = value == "replica",
+            "row_security" => self.typed.row_security = value == "on",
+            "client_encoding" => {
+                self.typed.client_encoding = pg::Encoding::named(value).ok().flatten().unwrap_or_default()
+            }
+            "statement_timeout" => self.typed.statement_timeout = timeout(value),
+            "idle_session_timeout" => self.typed.idle_session_timeout = timeout(value),
+            "lock_timeout" => self.typed.lock_timeout = timeout(value),
+            "idle_in_transaction_session_timeout" => self.typed.idle_in_transaction_timeout = timeout(value),
+            "default_transaction_isolation" => {
+                self.typed.default_isolation = Isolation::named(value).unwrap_or(Isolation::ReadCommitted)
+            }
+            "default_transaction_deferrable" => self.typed.default_deferrable = value == "on",
+            "default_transaction_read_only" => self.typed.default_read_only = value == "on",
+            COLUMNAR => self.typed.columnar = ColumnarMode::parse(value).unwrap_or_default(),
+            "plan_cache_mode" => {
+                self.typed.plan_cache_mode = match value.as_str() {
+                    "force_generic_plan" => PlanCacheMode::ForceGeneric,
+                    "force_custom_plan" => PlanCacheMode::ForceCustom,
+                    _ => PlanCacheMode::Auto,
+                }
+            }
+            "track_functions" => {
+                self.typed.track_functions = match value.as_str() {
+                    "pl" => TrackFunctions::Procedural,
+                    "all" => TrackFunctions::All,
+                    _ => TrackFunctions::None,
+                }
+            }
+            READ_FROM => self.typed.reads_nearest = value == "nearest",
+            "DateStyle" => self.format.date_format = date_format(value),
+            "IntervalStyle" => self.format.interval_style = interval_style(value),
+            TEXT_SEARCH => self.format.text_search = value.as_str().into(),
+            "xmlbinary" | "xmloption" => self.tell_extensions(),
+            "bytea_output" => self.format.bytea_escape = value == "escape",
+            "extra_float_digits" => self.format.extra_float_digits = value.parse().unwrap_or(1),
+            name if log_settings::NAMES.contains(&name) => {
+                self.typed.log = LogSettings::parse(|name| self.values.rows[PLACES[name]].as_str());
+            }
+            name if connection_settings::NAMES.contains(&name) => {
+                self.connection = ConnectionSettings::parse(|name| self.values.rows[PLACES[name]].as_str());
+            }
+            _ => {}
+        }
+        ROWS[at].reported.then(|| (ROWS[at].name.to_owned(), value.clone()))
+    }
+
+    fn checked(&self, row: &Row, value: &str) -> SqlResult<String> {
+        let invalid = || invalid(row.name, value);
+        Ok(match row.kind {
+            Kind::Fixed => return Err(unchangeable(row.name)),
+            Kind::Free => value.to_owned(),
+            Kind::Seed => seed(value).map(|_| row.default.to_owned())?,
+            Kind::DefaultOnly if row.name == WITH_OIDS && ignored_settings::switch(value) == Some(true) => {
+                return Err(SqlError::new(
+                    SqlState::FEATURE_NOT_SUPPORTED,
+                    "tables declared WITH OIDS are not supported",
+                ));
+            }
+            Kind::CLocale if ["C", "POSIX", "C.UTF-8", "C.utf8"].contains(&value) => value.to_owned(),
+            Kind::DefaultOnly | Kind::CLocale => {
+                let is_same = |on| ignored_settings::switch(row.default) == Some(on);
+                if !value.eq_ignore_ascii_case(row.default) && !ignored_settings::switch(value).is_some_and(is_same) {
+                    return Err(SqlError::unsupported(format!("{} = {value}", row.name)));
+                }
+                row.default.to_owned()
+            }
+            Kind::OneOf(words) => {
+                let lower = value.to_lowercase();
+                let word = match (ignored_settings::switch(value), lower.as_str()) {
+                    (Some(on), _) => ["off", "on"][usize::from(on)],
+                    (_, "debug") => "debug2",
+                    (_, other) => other,
+                };
+                if !words.contains(&word) && (words, word) != (MESSAGES, INFO) {
+                    let hint = format!("Available values: {}.", words.join(", "));
+                    return Err(if row.kind == BOOL { invalid() } else { invalid().with_hint(hint) });
+                }
+                word.to_owned()
+            }
+            Kind::Integer(min, max) => {
+                let number: i32 = value.trim().parse().map_err(|_| invalid())?;
+                if !(min..=max).contains(&number) {
+                    let message =
+                        format!("{number} is outside the valid range for parameter \"{}\" ({min} .. {max})", row.name);
+                    return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+                }
+                number.to_string()
+            }
+            Kind::DurationOrOff | Kind::BytesOrUnlimited if value.trim() == "-1" => "-1".to_owned(),
+            Kind::PositiveDuration if duration(value) == Some(0) => {
+                let message =
+                    format!("0 ms is outside the valid range for parameter \"{}\" (1 .. {})", row.name, i32::MAX);
+                return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            }
+            Kind::Duration | Kind::PositiveDuration | Kind::DurationOrOff => {
+                shown_duration(duration(value).ok_or_else(invalid)?)
+            }
+            Kind::SocketOption => {
+                let unit = DESCRIBED.get(row.name).map_or("", |known| known.unit);
+                let number = in_unit(&canonical_amount(row.name, value.trim())?, unit);
+                if number.trim_start_matches('-') == "0" { row.default.to_owned() } else { number }
+            }
+            Kind::BytesOrUnlimited => log_settings::shown_bytes(log_settings::byte_count(value).ok_or_else(invalid)?),
+            Kind::Fraction => check_threshold(row.name, value).map(|()| value.trim().to_owned())?,
+            Kind::TimeZone => time_zone::kept(value)?,
+            Kind::Encoding => pg::Encoding::named(value)?.ok_or_else(invalid)?.name().to_owned(),
+            Kind::SearchPath if oids::is_list(value) => value.to_owned(),
+            Kind::SearchPath => return Err(invalid().with_detail("List syntax is invalid.")),
+            Kind::TextSearch => pg::languages::named(value).unwrap_or(value).to_owned(),
+            Kind::DateStyle => date_style(value, self.show("DateStyle")?).ok_or_else(invalid)?,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

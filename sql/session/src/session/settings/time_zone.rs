@@ -1,0 +1,75 @@
+//! Parses values of the TimeZone setting by PostgreSQL's rules. Pure logic, without I/O.
+//!
+//! | written | stored as |
+//! | --- | --- |
+//! | `europe/vienna` | `Europe/Vienna` |
+//! | `UTC+3`, `<+03>-03`: hours west of Greenwich | as it is written |
+//! | `-7`: hours east | `<-07>+07` |
+//! | `INTERVAL '+02:00'`: east | `<+02>-02` |
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use pg::Zone;
+
+const HOUR: i64 = 3600;
+
+/// Returns the canonical name of the time zone `value`. Fails with 22023 if it is invalid.
+pub(crate) fn kept(value: &str) -> SqlResult<String> {
+    let quoted = value.strip_prefix("INTERVAL '").and_then(|rest| rest.strip_suffix('\''));
+    let zone = match quoted {
+        Some(text) => pg::datetime::interval_seconds(text).and_then(east),
+        None => match value.trim().parse::<f64>() {
+            Ok(hours) => {
+                Some(hours).filter(|hours| hours.is_finite()).and_then(|hours| east((hours * HOUR as f64) as i64))
+            }
+            Err(_) => Zone::named(value),
+        },
+    };
+    zone.map(|zone| zone.name().to_owned()).ok_or_else(|| {
+        SqlError::new(
+            SqlState::INVALID_PARAMETER_VALUE,
+            format!("invalid value for parameter \"TimeZone\": \"{value}\""),
+        )
+    })
+}
+
+/// Returns the zone that is `seconds` east of UTC, named like PostgreSQL's `pg_tzset_offset` does.
+fn east(seconds: i64) -> Option<Zone> {
+    let (sign, back) = if seconds < 0 { ('-', '+') } else { ('+', '-') };
+    let seconds = seconds.abs();
+    let mut distance = format!("{:02}", seconds / HOUR);
+    if seconds % HOUR != 0 {
+        distance += &format!(":{:02}", seconds % HOUR / 60);
+    }
+    if seconds % 60 != 0 {
+        distance += &format!(":{:02}", seconds % 60);
+    }
+    Zone::named(&format!("<{sign}{distance}>{back}{distance}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zones_are_kept_as_postgresql_keeps_them() {
+        for (value, expected) in [
+            ("europe/vienna", "Europe/Vienna"),
+            ("UTC+3", "UTC+3"),
+            ("+02:00", "+02:00"),
+            ("<+03>-03", "<+03>-03"),
+            ("-7", "<-07>+07"),
+            ("5", "<+05>-05"),
+            ("5.5", "<+05:30>-05:30"),
+            ("INTERVAL '-04:15'", "<-04:15>+04:15"),
+            ("-00:30", "-00:30"),
+            ("INTERVAL '90 minutes 15 seconds'", "<+01:30:15>-01:30:15"),
+            ("INTERVAL '+00:00'", "<+00>-00"),
+            ("INTERVAL '-08:00'", "<-08>+08"),
+        ] {
+            assert_eq!(kept(value).unwrap(), expected, "{value}");
+        }
+        for wrong in ["nowhere", "INTERVAL 'x'", "INTERVAL '1 day'", "200", "NaN"] {
+            assert_eq!(kept(wrong).unwrap_err().sqlstate, SqlState::INVALID_PARAMETER_VALUE, "{wrong}");
+        }
+    }
+}

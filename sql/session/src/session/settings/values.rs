@@ -1,0 +1,159 @@
+//! Parses and formats the names and values of settings, and has the errors about them. Pure logic, without I/O.
+
+use std::time::Duration;
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use pg::{DateFormat, DateOrder, DateStyle, IntervalStyle};
+
+use super::descriptions::is_boolean;
+
+pub(crate) use gateway::setting_units::duration;
+
+/// The settings of PL/pgSQL, without their prefix.
+const PLPGSQL_SETTINGS: [&str; 5] =
+    ["check_asserts", "extra_errors", "extra_warnings", "print_strict_params", "variable_conflict"];
+
+/// Returns the error 42704 for an unknown setting.
+pub(crate) fn unrecognized(name: &str) -> SqlError {
+    SqlError::new(SqlState::UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""))
+}
+
+/// Returns whether `name` consists of two or more identifiers with dots between them.
+pub(crate) fn is_custom_name(name: &str) -> bool {
+    let is_word = |part: &str| {
+        part.starts_with(|c: char| c.is_alphabetic() || c == '_')
+            && part.chars().all(|c| c.is_alphanumeric() || c == '_' || c == '$')
+    };
+    name.contains('.') && name.split('.').all(is_word)
+}
+
+/// Fails with 42602 if a name with a dot is malformed, or is an unknown one among the settings of an extension. With
+/// `reserves_plpgsql`, PL/pgSQL counts as an extension.
+pub(crate) fn check_custom_name(name: &str, reserves_plpgsql: bool) -> SqlResult<()> {
+    let lower = if name.contains('.') { name.to_lowercase() } else { String::new() };
+    let Some((prefix, rest)) = lower.split_once('.') else { return Ok(()) };
+    let is_reserved = match prefix {
+        "plpgsql" => reserves_plpgsql && !PLPGSQL_SETTINGS.contains(&rest),
+        _ => {
+            pg::extensions::settings().any(|(known, _)| known.split('.').next() == Some(prefix))
+                && pg::extensions::default_setting(&lower).is_none()
+        }
+    };
+    let detail = match is_custom_name(name) {
+        false => "Custom parameter names must be two or more simple identifiers separated by dots.".to_owned(),
+        true if is_reserved => format!("\"{prefix}\" is a reserved prefix."),
+        true => return Ok(()),
+    };
+    Err(SqlError::new(SqlState::INVALID_NAME, format!("invalid configuration parameter name \"{name}\""))
+        .with_detail(detail))
+}
+
+/// Parses a value of `seed`. Fails with 22023 unless it is a number from -1 to 1.
+pub(crate) fn seed(value: &str) -> SqlResult<f64> {
+    match value.trim().parse::<f64>() {
+        Ok(number) if (-1.0..=1.0).contains(&number) => Ok(number),
+        Ok(number) => {
+            let message = format!("{number} is outside the valid range for parameter \"seed\" (-1 .. 1)");
+            Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
+        }
+        Err(_) => Err(invalid("seed", value)),
+    }
+}
+
+/// Returns the error 55P02 for a setting that no session can change.
+pub(crate) fn unchangeable(name: &str) -> SqlError {
+    let when = match super::descriptions::context_of(name) {
+        "postmaster" => " without restarting the server",
+        "sighup" => " now",
+        _ => "",
+    };
+    SqlError::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, format!("parameter \"{name}\" cannot be changed{when}"))
+}
+
+/// Returns the error 22023 for a value that the setting does not take.
+pub(crate) fn invalid(name: &str, value: &str) -> SqlError {
+    let message = match is_boolean(name) {
+        true => format!("parameter \"{name}\" requires a Boolean value"),
+        false => format!("invalid value for parameter \"{name}\": \"{value}\""),
+    };
+    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
+}
+
+/// Returns a DateStyle value as SHOW prints it, such as `Postgres, DMY`. An omitted part keeps its value from `before`.
+pub(crate) fn date_style(value: &str, before: &str) -> Option<String> {
+    let (mut style, mut order) = before.split_once(", ").unwrap_or(("ISO", "MDY"));
+    for word in value.split(',').map(|word| word.trim().to_lowercase()) {
+        match word.as_str() {
+            "iso" => style = "ISO",
+            "sql" => style = "SQL",
+            "german" => style = "German",
+            word if word.starts_with("postgres") => style = "Postgres",
+            "mdy" | "us" | "noneuro" | "noneuropean" => order = "MDY",
+            "dmy" | "euro" | "european" => order = "DMY",
+            "ymd" => order = "YMD",
+            "default" => (style, order) = ("ISO", "MDY"),
+            _ => return None,
+        }
+    }
+    if value.to_lowercase().contains("german") && !value.contains(',') {
+        order = "DMY";
+    }
+    Some(format!("{style}, {order}"))
+}
+
+/// Fails with 22023 unless `value` is a number from 0 to 1.
+pub(crate) fn check_threshold(name: &str, value: &str) -> SqlResult<()> {
+    match value.trim().parse::<f64>() {
+        Ok(number) if (0.0..=1.0).contains(&number) => Ok(()),
+        Ok(number) => {
+            let message = format!("{number} is outside the valid range for parameter \"{name}\" (0 .. 1)");
+            Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
+        }
+        Err(_) => Err(invalid(name, value)),
+    }
+}
+
+pub(crate) fn date_format(value: &str) -> DateFormat {
+    let (style, order) = value.split_once(", ").unwrap_or_default();
+    let style = match style {
+        "SQL" => DateStyle::Sql,
+        "German" => DateStyle::German,
+        "Postgres" => DateStyle::Postgres,
+        _ => DateStyle::Iso,
+    };
+    let order = match order {
+        "DMY" => DateOrder::Dmy,
+        "YMD" => DateOrder::Ymd,
+        _ => DateOrder::Mdy,
+    };
+    DateFormat { style, order }
+}
+
+pub(crate) fn interval_style(value: &str) -> IntervalStyle {
+    match value {
+        "postgres_verbose" => IntervalStyle::PostgresVerbose,
+        "sql_standard" => IntervalStyle::SqlStandard,
+        "iso_8601" => IntervalStyle::Iso8601,
+        _ => IntervalStyle::Postgres,
+    }
+}
+
+/// Formats a duration as SHOW does: in the largest unit that divides it, such as `2s` for 2000 ms.
+pub(crate) fn shown_duration(milliseconds: u64) -> String {
+    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s"), (1, "ms")];
+    let unit = units.iter().find(|(size, _)| milliseconds > 0 && milliseconds.is_multiple_of(*size));
+    unit.map_or_else(|| "0".to_owned(), |(size, name)| format!("{}{name}", milliseconds / size))
+}
+
+/// Returns a duration, or -1 for "off", as SHOW prints it. Fails with 22023 for another value.
+pub(crate) fn duration_or_off(name: &str, value: &str) -> SqlResult<String> {
+    match value.trim() {
+        "-1" => Ok("-1".to_owned()),
+        _ => duration(value).map(shown_duration).ok_or_else(|| invalid(name, value)),
+    }
+}
+
+/// Parses a timeout setting. 0 means no timeout, and gives `None`.
+pub(crate) fn timeout(value: &str) -> Option<Duration> {
+    duration(value).filter(|milliseconds| *milliseconds > 0).map(Duration::from_millis)
+}

@@ -1,0 +1,93 @@
+//! Enforces READ ONLY transactions (PostgreSQL manual, SET TRANSACTION). Every kind of statement that writes calls
+//! [`Session::admit`] first. Temporary tables and temporary sequences stay writable.
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use executor::plan_cache::CachedQuery;
+
+use crate::{
+    keyplan::{KeyPlan, ModifyPlan},
+    plan::{PlanKind, StatementPlan},
+    session::Session,
+};
+
+impl Session {
+    /// Checks that the transaction's access mode allows a statement. In a read-only transaction, calls `forbidden`, and
+    /// fails with 25006 if that returns a command name. The argument of `forbidden` is `false` when reading a past
+    /// snapshot, where not even temporary tables may be written.
+    ///
+    /// Also passes the access mode to the session's sequences, since any expression may call `nextval`.
+    fn admit(&mut self, forbidden: impl FnOnce(bool) -> Option<&'static str>) -> SqlResult<()> {
+        let open = self.open(false)?;
+        let (read_only, is_current) = (open.read_only, open.past.is_none() && !open.near);
+        self.backend.sequences.set_read_only(read_only);
+        self.backend.sequences.set_lock_timeout(self.lock_timeout());
+        read_only.then(|| forbidden(is_current)).flatten().map_or(Ok(()), |command| Err(SqlError::read_only(command)))
+    }
+
+    /// Fails with 25006 for `command` in a read-only transaction, unless it writes rows of a temporary table.
+    pub fn admit_write(&mut self, command: &'static str, is_temporary: bool) -> SqlResult<()> {
+        self.admit(|is_current| (!is_temporary || !is_current).then_some(command))
+    }
+
+    /// Fails with 25006 in an AS OF SYSTEM TIME transaction, which can write nothing at all.
+    pub(crate) fn check_current(&mut self, command: &'static str) -> SqlResult<()> {
+        self.admit(|is_current| (!is_current).then_some(command))
+    }
+
+    /// Fails with 25006 if a key plan (direct key accesses) would write or lock rows in a read-only transaction.
+    pub(crate) fn admit_plan(&mut self, plan: &StatementPlan) -> SqlResult<()> {
+        match &plan.kind {
+            PlanKind::Key(key) if plan.writes => {
+                let command = match &**key {
+                    KeyPlan::Read(_) => "SELECT FOR UPDATE",
+                    KeyPlan::Insert(_) => "INSERT",
+                    KeyPlan::Modify(ModifyPlan { assignments: None, .. }) => "DELETE",
+                    KeyPlan::Modify(_) => "UPDATE",
+                };
+                self.admit_write(command, key.target().table.is_temporary())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails with 25006 if an analysed query writes or locks rows in a read-only transaction. Temporary tables are
+    /// exempt, unless the transaction reads a past snapshot.
+    pub(crate) fn admit_query(&mut self, query: &CachedQuery) -> SqlResult<()> {
+        let is_temporary = |oid: u32| {
+            let schema = query.catalog().securable(oid).and_then(|relation| relation.schema);
+            schema.is_some_and(|schema| schema.starts_with(catalog::descriptor::TEMPORARY))
+        };
+        self.admit(|is_current| {
+            let statement = (query.writes || query.locks_rows).then(|| query.statement())?;
+            let is_forbidden = statement.written_or_locked().into_iter().any(|oid| !is_current || !is_temporary(oid));
+            is_forbidden.then(|| statement.writing_command().unwrap_or("SELECT"))
+        })
+    }
+
+    /// Passes the transaction's READ ONLY mode to the session's sequences, so that `nextval` respects it. Call it
+    /// before evaluating expressions outside of a query.
+    pub(crate) fn admit_read(&mut self) -> SqlResult<()> {
+        self.admit(|_| None)
+    }
+
+    /// Makes the open transaction READ ONLY or READ WRITE. Switching to READ WRITE fails with 25001 after the first
+    /// query or a savepoint.
+    pub(crate) fn set_read_only(&mut self, read_only: bool) -> SqlResult<()> {
+        let open = self.open(false)?;
+        let too_late = |message: &str| Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        if open.read_only && !read_only {
+            if open.past.is_some() {
+                return Err(SqlError::syntax("a transaction AS OF SYSTEM TIME is read-only"));
+            }
+            if !open.savepoints.is_empty() {
+                return too_late("cannot set transaction read-write mode inside a read-only transaction");
+            }
+            if open.near || (open.txn.is_some() && !open.unread) {
+                return too_late("transaction read-write mode must be set before any query");
+            }
+        }
+        open.read_only = read_only;
+        self.backend.sequences.set_read_only(read_only);
+        Ok(())
+    }
+}

@@ -1,0 +1,143 @@
+//! Reading the past: AS OF SYSTEM TIME, and reads from the nearest replica.
+//!
+//! Such a transaction is read-only, has one snapshot, and holds back garbage collection. Rows are decoded with the
+//! current table definitions, so it is an error to read a table whose definition has changed since the snapshot. To
+//! detect such changes, the catalog as of the snapshot is loaded too, unless this node knows that there were none.
+//!
+//! With `flaredb.read_from = 'nearest'`, a read-only statement or transaction uses a snapshot a few seconds old, which
+//! followers can serve. If a table's definition may have changed since then, it reads current data from the leaders.
+
+use std::{sync::Arc, time::Duration};
+
+use catalog::{
+    CatalogSnapshot,
+    error::{SqlError, SqlResult, SqlState},
+    store,
+    table_locks::Mode,
+};
+use proto::Timestamp;
+use sqlparser::ast::Statement;
+use syntax::{AsOfTime, NEARBY};
+use table::write::Isolation;
+
+use super::State;
+use crate::{
+    plan::StatementPlan,
+    session::{Session, protocol::portal::RunningStatement, query::run::guarded},
+};
+
+/// A follower read picks its snapshot [`NEARBY`] before a cached PD timestamp. This is the maximum age of that cached
+/// timestamp, and so adds to the read's staleness.
+const RECENT: Duration = Duration::from_secs(1);
+
+impl Session {
+    /// Begins the transaction at a stale snapshot that the nearest replicas can serve, if the statement allows that.
+    /// `single` means that the statement is the whole transaction.
+    pub(crate) async fn look_nearby(&mut self, plan: &StatementPlan, single: bool) -> SqlResult<()> {
+        if plan.writes || plan.volatile || plan.tables.is_empty() || plan.as_of.is_some() {
+            return Ok(());
+        }
+        let open = self.open(false)?;
+        if !(single || open.read_only) || open.txn.is_some() || open.pending.is_some() {
+            return Ok(());
+        }
+        let client = self.gateway.client().clone();
+        let recent = guarded(self, async { Ok(client.recent_timestamp(RECENT).await?) }).await?;
+        let behind = recent.physical_ms().saturating_sub(NEARBY.as_millis() as u64);
+        let at = Timestamp::new(behind, recent.logical());
+        if !self.snapshot().same_since(&plan.tables, at) {
+            return Ok(());
+        }
+        let open = self.open(false)?;
+        (open.txn, open.near) = (Some(client.begin_near(at)), true);
+        (open.read_only, open.isolation) = (true, Isolation::RepeatableRead);
+        Ok(())
+    }
+
+    /// Runs a BEGIN or SET TRANSACTION with AS OF SYSTEM TIME, after which the transaction reads the data of that time.
+    pub(crate) async fn command_as_of(
+        &mut self,
+        statement: &Arc<Statement>,
+        single: bool,
+        moment: &AsOfTime,
+    ) -> SqlResult<RunningStatement> {
+        let begins = matches!(self.transaction.state, State::Idle);
+        let running = self.command(statement, single).await?;
+        // Outside of a transaction block, SET TRANSACTION only raises a warning.
+        if self.in_block() {
+            let done = self.enter_past(moment, None).await;
+            if done.is_err() && begins {
+                self.rollback();
+            }
+            done?;
+        }
+        Ok(running)
+    }
+
+    /// Begins the read-only transaction of a statement with its own AS OF SYSTEM TIME clause. Fails with 0A000 in a
+    /// transaction block.
+    pub(crate) async fn look_back(&mut self, moment: &AsOfTime, plan: &StatementPlan) -> SqlResult<()> {
+        if self.in_block() {
+            let message = "AS OF SYSTEM TIME of a statement in a transaction block";
+            return Err(SqlError::unsupported(message).with_hint("Say it with BEGIN, for the whole transaction."));
+        }
+        self.enter_past(moment, Some(&plan.tables)).await
+    }
+
+    /// Begins a read-only transaction at `moment`. `tables` are the tables that it will read, if known. If none of
+    /// their definitions has changed since `moment`, the catalog of that time need not be loaded.
+    async fn enter_past(&mut self, moment: &AsOfTime, tables: Option<&[(u32, Mode)]>) -> SqlResult<()> {
+        let settings = self.settings.format.clone();
+        let client = self.gateway.client().clone();
+        let open = self.open(false)?;
+        if open.txn.is_some() || open.pending.is_some() {
+            let message = "AS OF SYSTEM TIME must be said before any query";
+            return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        let (catalog, database) = (self.snapshot(), self.backend.database.id);
+        let entering = async {
+            let at = moment.resolve(client.timestamp().await?, &settings)?;
+            let txn = client.begin_near(at);
+            let is_known = tables.is_some_and(|tables| catalog.same_since(tables, at));
+            let past = if is_known { None } else { Some(store::load_past(&txn).await?.of_database(database)) };
+            let past = past.map(|past| Arc::new(past.upgrade(&pg::SessionSnapshot::default()).applied_to(&past)));
+            // Make the type cache know the types that were dropped since then. Load the current catalog last, so that
+            // types that still exist keep their current definition.
+            if let Some(past) = &past {
+                [past, &catalog].into_iter().for_each(|catalog| catalog::user_types::learn(catalog));
+            }
+            Ok((txn, past))
+        };
+        let (txn, past) = guarded(self, entering).await?;
+        let open = self.open(false)?;
+        (open.txn, open.near, open.past) = (Some(txn), true, past);
+        (open.read_only, open.isolation) = (true, Isolation::RepeatableRead);
+        Ok(())
+    }
+
+    fn past(&self) -> Option<&Arc<CatalogSnapshot>> {
+        match &self.transaction.state {
+            State::Open(open) => open.past.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the open transaction reads AS OF SYSTEM TIME.
+    pub(crate) fn is_past(&self) -> bool {
+        self.past().is_some()
+    }
+
+    /// Fails with 55000 if one of the tables was created or changed after the time of AS OF SYSTEM TIME.
+    pub(crate) fn unchanged_since(&self, tables: &[(u32, Mode)], now: &CatalogSnapshot) -> SqlResult<()> {
+        let Some(past) = self.past() else { return Ok(()) };
+        for table in tables.iter().filter_map(|(id, _)| now.by_id(*id)) {
+            if past.by_id(table.id).is_none_or(|then| then.version != table.version) {
+                let message =
+                    format!("table \"{}\" was made or changed after the time of AS OF SYSTEM TIME", table.name);
+                return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .with_detail("Old rows are read only if the table has had the same form since."));
+            }
+        }
+        Ok(())
+    }
+}

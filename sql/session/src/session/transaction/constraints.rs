@@ -1,0 +1,164 @@
+//! Deferred constraints: SET CONSTRAINTS, and the checks at COMMIT.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, analyzer_catalog,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::RelationName,
+    table_locks::Mode,
+};
+use futures::FutureExt;
+use pg::ddl::{Deferral, SetConstraints};
+use table::constraint::{ConstraintEnforcer, ConstraintState, EventQueue, Step};
+
+use crate::session::{
+    Session, host::evaluator::SessionEvaluator, protocol::portal::RunningStatement, query::run::guarded,
+};
+
+impl Session {
+    /// Returns the state that a statement needs to enforce foreign keys and deferrable constraints.
+    pub fn links(&mut self, sql: &str) -> SqlResult<ConstraintState> {
+        let locking = self.locking(sql)?;
+        let catalog = self.snapshot();
+        let replica = self.settings.actor().replica;
+        let (spill, plant) = (self.transaction.cumulative.spill.clone(), self.gateway.plant());
+        Ok(ConstraintState {
+            catalog,
+            locking,
+            replica,
+            spill,
+            plant,
+            deferred: Arc::clone(&self.open(false)?.deferred),
+        })
+    }
+
+    /// Runs SET CONSTRAINTS, and checks the constraints that become immediate. If `single` (outside of a transaction
+    /// block), it only raises a warning.
+    pub(crate) async fn set_constraints(
+        &mut self,
+        statement: &SetConstraints,
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
+        let ids = match &statement.names {
+            None => None,
+            Some(names) => {
+                let catalog = self.snapshot();
+                let mut ids = Vec::with_capacity(names.len());
+                for name in names {
+                    ids.extend(deferrable_ids(&catalog, name, statement.deferred)?);
+                }
+                Some(ids)
+            }
+        };
+        if single {
+            let message = "SET CONSTRAINTS can only be used in transaction blocks";
+            self.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            return Ok(RunningStatement::done("SET CONSTRAINTS"));
+        }
+        {
+            let mut deferred = self.open(false)?.deferred.lock();
+            match ids {
+                None => deferred.set_all(statement.deferred),
+                Some(ids) => ids.into_iter().for_each(|id| deferred.set(id, statement.deferred)),
+            }
+        }
+        if !statement.deferred {
+            self.check_deferred("SET CONSTRAINTS", false).await?;
+        }
+        Ok(RunningStatement::done("SET CONSTRAINTS"))
+    }
+
+    /// Runs the pending checks of constraints that SET CONSTRAINTS has made immediate. With `all`, as at COMMIT, runs
+    /// every pending check.
+    pub(crate) async fn check_deferred(&mut self, sql: &str, all: bool) -> SqlResult<()> {
+        if self.transaction.open().is_none_or(|open| open.deferred.lock().is_empty()) {
+            return Ok(());
+        }
+        // Loop, because deferred triggers may run statements that defer further checks.
+        loop {
+            let state = self.links(sql)?;
+            let Some(queue) = state.deferred.lock().take_due(all, &state.spill)? else { return Ok(()) };
+            self.run_deferred(sql, queue).boxed().await?;
+        }
+    }
+
+    /// Runs the checks and triggers in `queue`, except those that are deferred until later.
+    pub async fn run_deferred(&mut self, sql: &str, mut queue: EventQueue) -> SqlResult<()> {
+        let (settings, mut triggers) = (self.timed_settings(), Vec::new());
+        while !queue.is_empty() {
+            let state = self.links(sql)?;
+            let reader = self.reader().await?.0.within(&self.transaction.fills);
+            match guarded(self, ConstraintEnforcer { reader: &reader, state: &state }.advance(&mut queue, &settings))
+                .await?
+            {
+                Some(Step::LockTables(tables)) => self.lock_reached(&tables, sql).await?,
+                Some(Step::Trigger(event)) => self.fire_deferred(event, &mut triggers).await?,
+                Some(Step::Exclusions(events)) => {
+                    gateway::thread::enter().await?;
+                    let enforcer = ConstraintEnforcer { reader: &reader, state: &state };
+                    let (guard, evaluator) = (self.guard(), SessionEvaluator::new(self));
+                    guard.run(Box::pin(enforcer.check_exclusions(events, &settings, &evaluator))).await?
+                }
+                Some(Step::Action(_)) => return Err(SqlError::internal("the action of a foreign key was deferred")),
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Locks additional tables that a statement needs while it is already running. Retries until the locks are granted,
+    /// without replanning the statement if the catalog changes meanwhile.
+    pub(crate) async fn lock_reached(&mut self, tables: &[(u32, Mode)], sql: &str) -> SqlResult<()> {
+        while !self.try_enter(tables, &self.snapshot(), sql).await? {}
+        Ok(())
+    }
+}
+
+/// Returns the ids of the deferrable constraints called `name`, for SET CONSTRAINTS. An unqualified name is looked up
+/// in the first schema on the search path that has any constraint of this name (manual, SET CONSTRAINTS).
+///
+/// Fails with 3F000 for an unknown schema, with 42704 for an unknown constraint, and with 42809 if `defer` is set and one
+/// of the constraints is not deferrable.
+fn deferrable_ids(catalog: &CatalogSnapshot, name: &RelationName, defer: bool) -> SqlResult<Vec<u32>> {
+    let searched = catalog.searched();
+    let schemas = match name.schema.as_deref().map(|schema| searched.meant(schema)) {
+        Some(schema) if catalog.has_schema(schema) || schema == &*searched.temporary => vec![schema],
+        Some(built_in) => catalog::oids::namespace(built_in).map(|_| vec![built_in])?,
+        None => searched.schemas().collect(),
+    };
+    for schema in schemas {
+        let constraints = constraints_named(catalog, schema, &name.name)?;
+        if defer && constraints.contains(&None) {
+            let message = format!("constraint \"{}\" is not deferrable", name.name);
+            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
+        if !constraints.is_empty() {
+            return Ok(constraints.into_iter().flatten().collect());
+        }
+    }
+    Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("constraint \"{}\" does not exist", name.name)))
+}
+
+/// Returns one element for each constraint of a schema with this name: its id if it is deferrable, or else `None`.
+fn constraints_named(catalog: &CatalogSnapshot, schema: &str, name: &str) -> SqlResult<Vec<Option<u32>>> {
+    let mut ids = Vec::new();
+    for table in catalog.tables().filter(|table| table.schema == schema && table.has_constraint(name)) {
+        let key = table.foreign_keys.iter().find(|key| key.name == name && key.is_deferrable());
+        let index = table.indexes.iter().find(|index| index.constraint && index.name == name && index.is_deferrable());
+        let exclusion = table.exclusions().find(|(index, own)| index.name == name && own.deferral != Deferral::Never);
+        ids.push(key.map(|key| key.id).or(index.map(|index| index.id)).or(exclusion.map(|(index, _)| index.id)));
+        let Some(index) = index else { continue };
+        // Also include the corresponding index of each partition, although it has a different name.
+        ids.extend(
+            catalog::dependency::index_tree(catalog, table, index.id).into_iter().skip(1).map(|(_, id)| Some(id)),
+        );
+    }
+    for trigger in catalog.objects() {
+        if trigger.kind == pg::ObjectKind::Trigger && trigger.name == name && trigger.schema == schema {
+            let deferrable = analyzer_catalog::about(trigger.id, catalog)?.is_deferrable_trigger(trigger.id);
+            ids.extend(deferrable.map(|deferrable| deferrable.then_some(trigger.id)));
+        }
+    }
+    Ok(ids)
+}

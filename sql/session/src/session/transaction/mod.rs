@@ -1,0 +1,742 @@
+//! The session's transaction from BEGIN to COMMIT or ROLLBACK, with its states: idle, open and failed.
+
+mod access_mode;
+mod as_of;
+mod constraints;
+mod old_snapshot;
+mod recording;
+pub(super) mod retry;
+mod savepoint;
+pub(super) mod serializable;
+mod snapshots;
+mod table_locks;
+mod tables_in_use;
+mod triggers;
+
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
+
+use catalog::{
+    CatalogSnapshot, SchemaFence,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    garbage,
+    journal::Version,
+    oids,
+    planted::Planted,
+    store, user_types,
+};
+use ddl::{PendingDdl, savepoint::DdlSavepoint};
+use executor::plan_cache::CachedQuery;
+use futures::{
+    FutureExt,
+    future::{BoxFuture, select},
+};
+use gateway::{notify, sequence::LockOwner, table_locks::TableLocks};
+use kv::{CommitOptions, CommitTsFloor, DetachedRows, LockRelease, Txn};
+use parking_lot::Mutex;
+use proto::Timestamp;
+use table::{
+    constraint::{DeferredEvents, DeferredSavepoint},
+    counters::Counter,
+    old_snapshot::OldSnapshot,
+    reader::{OpenFills, Reader},
+    write::{
+        Isolation, Target,
+        recorder::{ChangeRecorder, NotedCatalog},
+    },
+};
+
+use super::{Session, TransactionStatus, settings::Values};
+
+/// How long to wait for an aborted transaction's locks to be released before sending its error to the client. The wait
+/// is limited because a store may be unreachable.
+const RELEASE_PATIENCE: Duration = Duration::from_secs(1);
+
+/// An open transaction.
+pub struct OpenTransaction {
+    /// Whether the transaction began with BEGIN. Otherwise it ends with its statement, or at Sync.
+    pub explicit: bool,
+    /// The KV transaction, begun by the first statement that reads, writes or locks.
+    pub txn: Option<Txn>,
+    /// Whether `txn` was begun only to take locks, and nothing has been read at its snapshot yet.
+    pub unread: bool,
+    /// The value of `now()`, in microseconds since 1970 UTC.
+    pub now_us: i64,
+    /// The transaction's uncommitted schema changes.
+    pub pending: Option<Arc<PendingDdl>>,
+    /// Whether the transaction is READ ONLY.
+    pub read_only: bool,
+    /// Whether the transaction is DEFERRABLE: if also serializable and read-only, it waits for a safe snapshot.
+    pub deferrable: bool,
+    /// For AS OF SYSTEM TIME: the catalog as of that time, unless the current catalog was known to be equivalent.
+    pub past: Option<Arc<CatalogSnapshot>>,
+    /// Whether the transaction reads a past snapshot from the nearest replicas.
+    pub near: bool,
+    /// The isolation level.
+    pub isolation: Isolation,
+    /// The savepoints, oldest first. Of several with the same name, the latest is used.
+    pub savepoints: Vec<Savepoint>,
+    /// The open large objects.
+    pub large_objects: super::functions::large_objects::Descriptors,
+    /// The running bulk load into an existing empty table, if any. Only an autocommit statement can have one.
+    pub staged: Option<super::copy::staging::StagedTable>,
+    /// The settings to restore at the transaction's end; `None` if no SET has run in it.
+    pub settings: Option<ChangedSettings>,
+    /// Constraints that are checked at COMMIT.
+    pub deferred: Arc<Mutex<DeferredEvents>>,
+}
+
+impl OpenTransaction {
+    /// Returns the transaction's snapshot timestamp under REPEATABLE READ or SERIALIZABLE. `None` under READ COMMITTED,
+    /// or if the snapshot is not taken yet.
+    pub(super) fn fixed_snapshot(&self) -> Option<Timestamp> {
+        self.txn.as_ref().filter(|_| self.isolation.keeps_snapshot() && !self.unread)?.read_ts_taken()
+    }
+}
+
+/// The settings to restore when the transaction ends, for either outcome.
+#[derive(Clone)]
+pub struct ChangedSettings {
+    /// The settings after ROLLBACK.
+    pub rolled_back: Values,
+    /// The settings after COMMIT, which exclude the changes of SET LOCAL.
+    pub committed: Values,
+}
+
+/// The transaction's state at a savepoint, which ROLLBACK TO restores.
+pub struct Savepoint {
+    pub name: String,
+    pub place: kv::Savepoint,
+    /// The [`Txn::writer_id`] of the subtransaction that follows the savepoint.
+    pub writer_id: u64,
+    /// Running statements write newly created tables in separate KV transactions. This has a savepoint in each of them.
+    /// It is empty except for the savepoint of a PL/pgSQL block with EXCEPTION.
+    pub fills: Vec<(kv::Txn, kv::Savepoint)>,
+    /// Whether the transaction was READ ONLY at the savepoint. Both ROLLBACK TO and RELEASE restore this.
+    pub read_only: bool,
+    /// The position in the transaction's list of row locks at the savepoint. ROLLBACK TO releases the later locks.
+    pub rows: kv::LockPlace,
+    /// After an error, the background task that releases the row locks taken since the savepoint. It must finish before
+    /// rows are locked again.
+    pub unlocking: Option<LockRelease>,
+    /// The number of transaction-level advisory locks taken before the savepoint.
+    pub advisory: usize,
+    /// How many table locks were held at the savepoint, as (locks of queries and DML, DDL locks).
+    pub tables: (usize, usize),
+    /// The schema changes at the savepoint.
+    pub schema: DdlSavepoint,
+    /// The position in the queued NOTIFY and LISTEN actions at the savepoint. ROLLBACK TO discards the later ones.
+    pub said: gateway::notification::NotificationSavepoint,
+    /// The settings at the savepoint.
+    pub settings: (Values, Option<ChangedSettings>),
+    /// The position in the queue of deferred constraint checks at the savepoint. ROLLBACK TO discards the later ones.
+    pub deferred: DeferredSavepoint,
+    /// The schema changes that had been noted for logical decoding at the savepoint.
+    pub noted_catalog: NotedCatalog,
+}
+
+pub(super) enum State {
+    Idle,
+    Open(Box<OpenTransaction>),
+    /// A statement has failed, and the client must send ROLLBACK (or Sync, in an implicit transaction). If there are
+    /// savepoints, `kept` holds the transaction for ROLLBACK TO. Otherwise it is already rolled back.
+    Failed {
+        explicit: bool,
+        kept: Option<Box<OpenTransaction>>,
+        modes: Modes,
+    },
+}
+
+/// The modes of a transaction, which AND CHAIN passes on to the next one.
+#[derive(Clone, Copy)]
+pub(super) struct Modes {
+    pub isolation: Isolation,
+    pub read_only: bool,
+    pub deferrable: bool,
+}
+
+pub(super) struct Transaction {
+    pub state: State,
+    pub fence: Arc<SchemaFence>,
+    /// The transaction's strong table locks: those, like DDL's, that can conflict with queries or DML.
+    pub tables: Arc<TableLocks>,
+    /// When the current message arrived, in microseconds since 1970. A transaction that begins in this message uses it
+    /// as its start time, so that `now()` equals a literal `'now'` that was parsed earlier.
+    pub message_us: Option<u64>,
+    /// What functions and event triggers keep in the session.
+    pub routines: RoutineState,
+    /// The running queries, the innermost last. Queries nest when one calls a function or trigger that runs another.
+    pub active_queries: Vec<Arc<CachedQuery>>,
+    /// The tables that this transaction has created and that the running queries are writing to.
+    pub fills: OpenFills,
+    /// Whether the client's current message has done something that a rollback does not undo, such as a procedure's
+    /// COMMIT. It then must not be retried.
+    pub has_lasting_effect: bool,
+    /// Whether the running statement has computed its write from a row read from a follower, which may be outdated
+    /// ([`Txn::get_speculative`]).
+    pub is_speculative: bool,
+    /// The number of `nextval` calls in the client's current statement, including those in functions and triggers.
+    pub nextval_calls: u64,
+    /// The catalog as of the transaction's first query, under REPEATABLE READ and SERIALIZABLE.
+    pub snapshot_catalog: Option<Arc<CatalogSnapshot>>,
+    /// For each table that was rewritten after the transaction's snapshot: how to read it at that snapshot, or `None`
+    /// if an ordinary read works. The key is the table's storage id (key prefix).
+    pub old_snapshots: BTreeMap<u32, Option<Arc<OldSnapshot>>>,
+    /// Counts the KV round trips of the running statement, for EXPLAIN ANALYZE.
+    pub round_trips: Option<kv::RoundTrips>,
+    /// The transaction's counts for the `pg_stat_*` views, and what it has read of those views.
+    pub cumulative: super::functions::cumulative_statistics::CumulativeStatistics,
+    /// A future that completes when the row locks of the last aborted transaction or subtransaction are released.
+    pub lock_release: Option<LockRelease>,
+}
+
+/// What functions and event triggers keep in a session.
+#[derive(Default)]
+pub(super) struct RoutineState {
+    /// A counter for generating names for the unnamed cursors that functions open.
+    pub unnamed_cursors: u64,
+    /// Whether VACUUM or ANALYZE is running, whose functions may not start another one.
+    pub is_in_vacuum: bool,
+    /// The running DDL commands, outermost first, if the database has event triggers.
+    pub ddl_commands: Vec<super::utility::event_triggers::CommandFrame>,
+    /// Whether the session has called `setseed`, so that each call of `random` changes what later ones return.
+    pub is_seeded: bool,
+    /// The replication origin that the session has set up.
+    pub origin: Option<Box<super::functions::origins::SessionOrigin>>,
+}
+
+/// Returns error 25P02 for a statement in a failed transaction.
+pub(super) fn failed() -> SqlError {
+    SqlError::new(
+        SqlState::IN_FAILED_SQL_TRANSACTION,
+        "current transaction is aborted, commands ignored until end of transaction block",
+    )
+}
+
+impl Transaction {
+    pub(super) fn status(&self) -> TransactionStatus {
+        match &self.state {
+            State::Open(open) if open.explicit => TransactionStatus::InTransaction,
+            State::Failed { explicit: true, .. } => TransactionStatus::Failed,
+            _ => TransactionStatus::Idle,
+        }
+    }
+    pub(super) fn open(&mut self) -> Option<&mut OpenTransaction> {
+        match &mut self.state {
+            State::Open(open) => Some(open),
+            _ => None,
+        }
+    }
+    /// Returns the modes of the open or failed transaction.
+    pub(super) fn modes(&self) -> Option<Modes> {
+        match &self.state {
+            State::Open(open) => {
+                Some(Modes { isolation: open.isolation, read_only: open.read_only, deferrable: open.deferrable })
+            }
+            State::Failed { modes, .. } => Some(*modes),
+            State::Idle => None,
+        }
+    }
+    pub(super) fn savepoint_count(&self) -> usize {
+        match &self.state {
+            State::Open(open) | State::Failed { kept: Some(open), .. } => open.savepoints.len(),
+            _ => 0,
+        }
+    }
+    /// Fails with 25P02 if the transaction has failed.
+    pub(super) fn check(&self) -> SqlResult<()> {
+        match self.state {
+            State::Failed { .. } => Err(failed()),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Session {
+    /// The catalog as this session's statements see it.
+    pub fn snapshot(&self) -> Arc<CatalogSnapshot> {
+        self.seen(match &self.transaction.state {
+            State::Open(open) => match &open.pending {
+                Some(pending) => Arc::clone(&pending.catalog),
+                None => self.catalog.of(self.backend.database.id),
+            },
+            _ => self.catalog.of(self.backend.database.id),
+        })
+    }
+
+    /// Reapplies the transaction's uncommitted schema changes on top of the newest committed catalog.
+    pub(super) fn rebase(&mut self) {
+        let current = self.catalog.of(self.backend.database.id);
+        if let State::Open(open) = &mut self.transaction.state
+            && let Some(pending) = &mut open.pending
+            && pending.base_version != current.version
+        {
+            Arc::make_mut(pending).rebase(&current);
+            user_types::learn(&pending.catalog);
+        }
+    }
+
+    /// Opens a transaction if none is open. Fails with 25P02 in a failed one.
+    pub fn open(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
+        self.transaction.check()?;
+        if matches!(self.transaction.state, State::Idle) {
+            let isolation = self.settings.typed.default_isolation;
+            let open = OpenTransaction {
+                explicit,
+                txn: None,
+                unread: false,
+                now_us: self.transaction.message_us.take().unwrap_or_else(|| self.gateway.now_us()) as i64,
+                pending: None,
+                read_only: self.settings.typed.default_read_only,
+                deferrable: self.settings.typed.default_deferrable,
+                past: None,
+                near: false,
+                isolation,
+                savepoints: Vec::new(),
+                large_objects: Default::default(),
+                staged: None,
+                settings: None,
+                deferred: Arc::default(),
+            };
+            self.transaction.state = State::Open(Box::new(open));
+        }
+        self.transaction.open().ok_or_else(failed)
+    }
+
+    /// Returns the KV transaction at the current statement's snapshot, beginning it if necessary.
+    pub async fn txn(&mut self) -> SqlResult<Txn> {
+        if self.open(false)?.needs_safe_snapshot() {
+            return self.take_safe_snapshot().boxed().await;
+        }
+        let known = self.open(false)?.txn.is_some();
+        let begun = self.begun().await?;
+        self.update_recorder(&begun);
+        let open = self.open(false)?;
+        let unread = std::mem::take(&mut open.unread);
+        Ok(match open.isolation {
+            _ if !known => begun,
+            Isolation::ReadUncommitted | Isolation::ReadCommitted => begun.at_fresh_snapshot(),
+            // The transaction has only taken locks so far. Take its snapshot now, so that it sees the commits of the
+            // transactions that it waited for.
+            Isolation::RepeatableRead | Isolation::Serializable if unread => {
+                open.txn.insert(begun.with_late_snapshot().await?).clone()
+            }
+            Isolation::RepeatableRead | Isolation::Serializable => begun,
+        })
+    }
+
+    /// Takes the transaction's snapshot now, so that it precedes any wait for a table lock, as in PostgreSQL. Returns
+    /// its timestamp. Returns `None` under READ COMMITTED, or if the snapshot was already taken.
+    pub(super) async fn snapshot_before_wait(&mut self) -> SqlResult<Option<Timestamp>> {
+        let open = self.open(false)?;
+        if !open.isolation.keeps_snapshot() || open.fixed_snapshot().is_some() {
+            return Ok(None);
+        }
+        Ok(self.txn().await?.read_ts_taken())
+    }
+
+    /// Returns the KV transaction for taking locks, beginning it if necessary. Its snapshot is only fixed by the first
+    /// read.
+    pub(super) async fn begun(&mut self) -> SqlResult<Txn> {
+        let client = self.gateway.client().clone();
+        let open = self.open(false)?;
+        if let Some(txn) = &open.txn {
+            return Ok(txn.clone());
+        }
+        let txn = match open.isolation {
+            Isolation::ReadUncommitted | Isolation::ReadCommitted | Isolation::RepeatableRead => client.begin().await?,
+            Isolation::Serializable => client.begin_serializable().await?,
+        };
+        self.begin_with(&txn)?;
+        Ok(txn)
+    }
+
+    /// Makes the newly begun `txn` the KV transaction of the session's open SQL transaction.
+    pub(super) fn begin_with(&mut self, txn: &Txn) -> SqlResult<&mut OpenTransaction> {
+        let open = self.open(false)?;
+        (open.txn, open.unread) = (Some(txn.clone()), true);
+        self.transaction.fence.begins(txn.start_ts().0);
+        let open = self.open(false)?;
+        let (isolation, started_us) = (open.isolation, open.now_us.unsigned_abs());
+        let read_only = open.read_only;
+        self.backend.begins(txn.start_ts(), (isolation, read_only), started_us);
+        self.backend.advisory.begins(txn);
+        let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
+        self.backend.sequences.set_lock_owner(Some(LockOwner { txn: txn.clone(), fence, tables }));
+        self.open(false)
+    }
+
+    /// Returns the reader through which a statement accesses rows. If the transaction has created or rewritten tables,
+    /// also returns a separate KV transaction in which the statement writes to those tables.
+    pub async fn reader(&mut self) -> SqlResult<(Reader, Option<Txn>)> {
+        let mut reader = Reader::new(self.txn().await?, Arc::clone(&self.transaction.cumulative.counters));
+        self.add_old_snapshots(&mut reader);
+        if let Some(trips) = &self.transaction.round_trips {
+            reader = reader.counting(trips);
+        }
+        let open = self.open(false)?;
+        let unpublished: Arc<[u32]> = match &open.pending {
+            Some(pending) if !pending.unpublished.is_empty() => pending.unpublished.clone().into(),
+            _ => return Ok((reader, None)),
+        };
+        let filling = self.gateway.client().begin().await?;
+        filling.set_writer_id(reader.main().writer_id());
+        ChangeRecorder::share(reader.main(), &filling);
+        Ok((reader.with_unpublished(unpublished, filling.clone()), Some(filling)))
+    }
+
+    /// Commits `filling`, the separate KV transaction in which a statement has written newly created tables. Other
+    /// sessions cannot see those tables until the session's own transaction commits.
+    pub async fn commit_filling(&mut self, filling: Option<Txn>) -> SqlResult<()> {
+        let Some(filling) = filling.filter(|txn| txn.write_count() > 0) else { return Ok(()) };
+        let gateway = Arc::clone(&self.gateway);
+        if let Some(pending) = self.open(false)?.pending.as_mut().map(Arc::make_mut) {
+            let written =
+                pending.unpublished.iter().copied().filter(|id| filling.may_have_written(&store::rows_of(*id)));
+            for storage_id in Vec::from_iter(written) {
+                pending.fill(storage_id);
+                Box::pin(gateway.note_garbage(garbage::Garbage::Storage(storage_id))).await?;
+            }
+        }
+        let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
+        match Box::pin(filling.commit(options)).await {
+            Ok(_) => Ok(()),
+            Err(error) => Err(self.explain(error)),
+        }
+    }
+
+    /// Converts a KV error for the client. A duplicate key becomes 23505 with the table's name and the key's values.
+    pub fn explain(&self, error: kv::Error) -> SqlError {
+        if let kv::Error::AlreadyExists { key } = &error
+            && let Some((_, storage_id, _, _)) = proto::keyspace::split_prefix(key)
+            && let Some(table) = self.snapshot().tables().find(|table| table.storage_id == storage_id)
+        {
+            return Target::new(Arc::clone(table)).duplicate_key(key);
+        }
+        error.into()
+    }
+
+    /// Commits the open transaction, if there is one. The transaction ends even if the commit fails. Fails with 40003
+    /// if it is unknown whether the commit succeeded.
+    pub(in crate::session) async fn commit(&mut self) -> SqlResult<()> {
+        self.transaction.message_us = None;
+        let committed = if matches!(self.transaction.state, State::Open(_)) {
+            // A commit error must hide the details that the current role may not see. Capture that role now, because
+            // the commit ends SET LOCAL ROLE and may restore a more privileged one.
+            let catalog = self.snapshot();
+            match std::panic::AssertUnwindSafe(self.commit_said()).catch_unwind().await {
+                Ok(committed) => committed.map_err(|error| catalog.redacted(error)),
+                Err(_) => {
+                    let message = "internal error during the commit: the transaction may or may not have happened";
+                    Err(SqlError::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message).fatal())
+                }
+            }
+        } else {
+            self.transaction.state = State::Idle;
+            Ok(())
+        };
+        self.backend.advisory.freed().await;
+        self.transaction.tables.left().await;
+        committed
+    }
+
+    /// Runs the deferred checks and ON COMMIT actions, and commits the transaction with its notifications.
+    fn commit_said(&mut self) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            let mut ready = self.check_deferred("COMMIT", true).await;
+            if ready.is_ok() && self.has_temporary {
+                ready = self.run_commit_actions().boxed().await;
+            }
+            if ready.is_ok() && self.transaction.routines.origin.is_some() {
+                ready = self.advance_origin().boxed().await;
+            }
+            if let Err(error) = ready {
+                self.rollback();
+                return Err(error);
+            }
+            let (said, changes) = self.backend.pending.lock().take();
+            let count = said.len() as u64;
+            let mut last = 0;
+            if count > 0 {
+                let written = match self.txn().await {
+                    Ok(txn) => Box::pin(notify::write(&txn, &self.backend, said)).await,
+                    Err(error) => Err(error),
+                };
+                match written {
+                    Ok(number) => last = number,
+                    Err(error) => {
+                        self.rollback();
+                        return Err(error);
+                    }
+                }
+            }
+            self.commit_open().await?;
+            let channels = Arc::clone(self.gateway.channels());
+            channels.apply(&self.backend, changes).await?;
+            if count > 0 {
+                channels.sent(last + 1 - count, last).await;
+            }
+            Ok(())
+        })
+    }
+
+    async fn commit_open(&mut self) -> SqlResult<()> {
+        let State::Open(open) = &mut self.transaction.state else {
+            self.transaction.state = State::Idle;
+            return Ok(());
+        };
+        let pending = open.pending.take().map(Arc::unwrap_or_clone);
+        let explicit = open.explicit;
+        let txn = match (&open.txn, &pending) {
+            (Some(txn), _) => Some(txn.clone()),
+            (None, Some(_)) => match self.gateway.client().begin().await {
+                Ok(txn) => Some(txn),
+                Err(error) => {
+                    self.abandon(pending, None);
+                    return Err(error.into());
+                }
+            },
+            (None, None) => None,
+        };
+        let Some(txn) = txn else {
+            self.end(true);
+            return Ok(());
+        };
+        // Other sessions wait for this transaction's table locks by queueing on row locks. Hold those row locks beyond
+        // the commit, so that the waiters see the schema change before they proceed.
+        let queues = self.transaction.tables.detach(&txn);
+        self.backend.begins_commit();
+        let result = self.commit_txn(&txn, pending.as_ref(), explicit).await;
+        match result {
+            Ok(version) => {
+                self.end(true);
+                let is_published = match (version, pending) {
+                    (Some(version), Some(pending)) => Box::pin(self.published(version, pending)).await,
+                    (None, Some(pending)) => {
+                        self.gateway.collect(pending.discarded);
+                        self.gateway.collect_indexes(pending.discarded_indexes);
+                        false
+                    }
+                    (_, None) => false,
+                };
+                match is_published {
+                    true => self.transaction.tables.end_published(queues),
+                    false => self.transaction.tables.end(queues),
+                }
+                Ok(())
+            }
+            Err(error) => {
+                // A commit with an unknown outcome may have succeeded. The data of its new tables must then not be
+                // deleted.
+                let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
+                self.abandon(pending.filter(|_| !unknown), queues);
+                Err(error)
+            }
+        }
+    }
+
+    async fn commit_txn(
+        &mut self,
+        txn: &Txn,
+        pending: Option<&PendingDdl>,
+        explicit: bool,
+    ) -> SqlResult<Option<Version>> {
+        // Wait for any table lock release that an earlier ROLLBACK TO has started in the background.
+        self.transaction.tables.left().await;
+        // If the commit is refused at this point, roll back explicitly to release the transaction's row locks.
+        self.transaction.fence.begin_commit().inspect_err(|_| txn.rollback())?;
+        let mut version = None;
+        if let Some(pending) = pending.filter(|pending| !pending.changes.is_empty()) {
+            let database = self.backend.database.id;
+            let changes = pending.changes.stored(database);
+            let (gateway, tables) = (&self.gateway, &self.transaction.tables);
+            let written = async {
+                if changes.roles.is_some() {
+                    store::check_no_restore(gateway.client()).await?;
+                }
+                for storage_id in changes.garbage.iter().filter(|id| pending.copied.contains(id)) {
+                    txn.put(garbage::sentinel_key(*storage_id), Vec::new())?;
+                }
+                gateway.write_catalog(txn, &changes, Some(tables.held())).await
+            };
+            version = Some(Box::pin(written).await.inspect_err(|_| txn.rollback())?);
+        }
+        if let Some(recorder) = ChangeRecorder::of(txn) {
+            recorder.finish(txn, &self.catalog.of(self.backend.database.id)).inspect_err(|_| txn.rollback())?;
+        }
+        if self.isolation()? == Isolation::Serializable
+            && txn.write_count() > 0
+            && (pending.is_some() || self.has_newer_table(txn))
+        {
+            txn.keep_commit_order();
+        }
+        // A new table definition must have a later commit timestamp than the bulk loads and constraint validations that
+        // it relies on. Those ran after the start timestamp, so get a fresh timestamp from PD.
+        let is_filled = |id: &u32| self.gateway.garbage().unpublished.contains(&garbage::Garbage::Storage(*id));
+        let rests_on_rows =
+            pending.is_some_and(|own| !own.changes.expected.is_empty() || own.unpublished.iter().any(is_filled));
+        let floor = if explicit || rests_on_rows { CommitTsFloor::Pd } else { CommitTsFloor::StartTs };
+        let max_commit_ts =
+            (!self.gateway.plant().has(Planted::CommitPastLease)).then(|| self.catalog.bound(&self.transaction.fence));
+        match txn.commit(CommitOptions { floor, max_commit_ts }).await {
+            Ok(_) => Ok(version),
+            Err(error) => Err(self.explain(error)),
+        }
+    }
+
+    /// Publishes a committed schema change to all gateways, and schedules the deletion of the data that it dropped.
+    /// Returns `false`, and warns the client, if some gateway has not acknowledged the new catalog.
+    async fn published(&mut self, version: Version, pending: PendingDdl) -> bool {
+        let published = self.gateway.publish(version).await;
+        match &published {
+            Ok(()) => {
+                let (copied, unread) = pending.changes.garbage.iter().partition(|id| pending.copied.contains(id));
+                self.gateway.collect_after_snapshots(copied);
+                self.gateway.collect([unread, pending.discarded].concat());
+                self.gateway.collect_indexes([pending.changes.dropped_indexes, pending.discarded_indexes].concat());
+                self.gateway.forget_garbage(pending.unpublished, pending.unpublished_indexes);
+            }
+            Err(error) => self.notices.push(
+                SqlError::notice(
+                    Severity::Warning,
+                    SqlState::WARNING,
+                    "the schema change is committed, but not every node has confirmed it yet",
+                )
+                .with_detail(error.message.clone()),
+            ),
+        }
+        published.is_ok()
+    }
+
+    /// Rolls back the open or failed transaction, if there is one.
+    pub fn rollback(&mut self) {
+        let (pending, queues) = match &mut self.transaction.state {
+            State::Open(open) | State::Failed { kept: Some(open), .. } => {
+                let queues = open.txn.as_ref().and_then(|txn| {
+                    let queues = self.transaction.tables.detach(txn);
+                    txn.rollback();
+                    queues
+                });
+                (open.pending.take().map(Arc::unwrap_or_clone), queues)
+            }
+            _ => (None, None),
+        };
+        self.abandon(pending, queues);
+    }
+
+    /// Aborts the transaction after an error, and puts it into the failed state. An autocommit statement (`single`)
+    /// leaves the session idle instead. Does nothing inside a function, which may still catch the error.
+    pub(super) fn fail(&mut self, single: bool) {
+        if !self.transaction.active_queries.is_empty() {
+            return;
+        }
+        self.transaction.has_lasting_effect |= self.backend.end_temporary_slots();
+        let (State::Open(open), Some(modes)) = (&self.transaction.state, self.transaction.modes()) else { return };
+        let explicit = open.explicit;
+        match std::mem::replace(&mut self.transaction.state, State::Idle) {
+            State::Open(mut open) if !open.savepoints.is_empty() => {
+                self.unlock_since_savepoint(&mut open);
+                self.transaction.state = State::Failed { explicit, kept: Some(open), modes };
+                return;
+            }
+            state => self.transaction.state = state,
+        }
+        self.rollback();
+        if explicit || !single {
+            self.transaction.state = State::Failed { explicit, kept: None, modes };
+        }
+    }
+
+    /// Waits up to a second until the locks of an aborted transaction are released. Call it before sending the error,
+    /// so that another session's NOWAIT or SKIP LOCKED does not run into them afterwards.
+    pub async fn await_lock_release(&mut self) {
+        let timeout = self.gateway.config().clock.sleep(RELEASE_PATIENCE);
+        select(pin!(self.locks_released()), timeout).await;
+    }
+
+    /// Completes when the row, advisory and table locks of an aborted transaction or subtransaction are free.
+    pub(super) async fn locks_released(&mut self) {
+        if let Some(release) = self.transaction.lock_release.take() {
+            release.await;
+        }
+        self.backend.advisory.freed().await;
+        self.transaction.tables.left().await;
+    }
+
+    /// Releases the locks taken since the last savepoint. Called on an error, which aborts the innermost subtransaction
+    /// even before the client sends ROLLBACK TO.
+    fn unlock_since_savepoint(&mut self, open: &mut OpenTransaction) {
+        let (Some(txn), Some(savepoint)) = (open.txn.clone(), open.savepoints.last_mut()) else { return };
+        let (rows, (used, locked)) = (savepoint.rows, savepoint.tables);
+        let unlocking = async move { txn.restore_locks(rows).await }.boxed().shared();
+        savepoint.unlocking = Some(unlocking.clone());
+        self.transaction.lock_release = Some(unlocking.clone());
+        self.gateway.config().spawn.spawn(unlocking.boxed());
+        self.backend.advisory.end_since(savepoint.advisory);
+        self.transaction.fence.end_since(used);
+        self.transaction.tables.end_since(locked);
+    }
+
+    fn abandon(&mut self, pending: Option<PendingDdl>, queues: Option<DetachedRows>) {
+        if let Some(pending) = pending {
+            // Restore the committed type definitions, which the transaction may have altered.
+            user_types::learn(&self.catalog.of(self.backend.database.id));
+            self.gateway.collect([pending.unpublished, pending.discarded].concat());
+            self.gateway.collect_indexes([pending.unpublished_indexes, pending.discarded_indexes].concat());
+        }
+        if let State::Open(open) | State::Failed { kept: Some(open), .. } = &self.transaction.state {
+            self.transaction.lock_release = open.txn.as_ref().and_then(Txn::lock_release);
+        }
+        self.end(false);
+        self.transaction.tables.end(queues);
+    }
+
+    /// Resets the session's state after the KV transaction has committed or rolled back.
+    pub(super) fn end(&mut self, committed: bool) {
+        let state = std::mem::replace(&mut self.transaction.state, State::Idle);
+        if matches!(state, State::Open(_) | State::Failed { kept: Some(_), .. }) {
+            let counter = if committed { Counter::Commits } else { Counter::Rollbacks };
+            self.gateway.counters().add(counter, oids::database(self.backend.database.id), 1);
+        }
+        if let State::Open(open) | State::Failed { kept: Some(open), .. } = state
+            && let Some(settings) = open.settings
+        {
+            let values = if committed { &settings.committed } else { &settings.rolled_back };
+            let changes = self.settings.restore(values);
+            self.changes.extend(changes);
+        }
+        (self.transaction.snapshot_catalog, self.transaction.message_us) = (None, None);
+        self.transaction.old_snapshots.clear();
+        self.transaction.cumulative.end_transaction(committed);
+        self.backend.sequences.set_lock_owner(None);
+        self.transaction.fence.end();
+        self.end_cursors(committed);
+        user_types::end_transaction();
+        if let Some(xid) = self.backend.ends(committed) {
+            self.record_outcome(xid, committed);
+        }
+        self.backend.cancel.memory().end_transaction();
+        self.backend.advisory.ends();
+        self.backend.advisory.end_since(0);
+        self.backend.pending.lock().take();
+    }
+
+    /// Saves the settings before the transaction first changes one, so that ROLLBACK, or the end of a SET LOCAL, can
+    /// restore them.
+    pub(super) fn before_setting(&mut self) {
+        if let State::Open(open) = &mut self.transaction.state
+            && open.settings.is_none()
+        {
+            let values = self.settings.values();
+            open.settings = Some(ChangedSettings { rolled_back: values.clone(), committed: values });
+        }
+    }
+
+    /// Records a non-LOCAL change of a setting, so that it survives the commit.
+    pub(super) fn after_setting(&mut self, name: &str) {
+        if let State::Open(open) = &mut self.transaction.state
+            && let Some(settings) = &mut open.settings
+        {
+            settings.committed.take_over(name, &self.settings);
+        }
+    }
+}

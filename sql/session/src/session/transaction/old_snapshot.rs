@@ -1,0 +1,66 @@
+//! Reads of tables that were rewritten or truncated after the transaction's snapshot. [`table::old_snapshot`] defines
+//! what the snapshot sees.
+
+use std::sync::Arc;
+
+use catalog::{CatalogSnapshot, Table, error::SqlResult, table_locks::Mode};
+use futures::FutureExt;
+use table::{
+    old_snapshot::{OldSnapshot, check_rows_kept, unreadable},
+    reader::Reader,
+};
+
+use crate::session::Session;
+
+impl Session {
+    /// Makes sure that `reader` can read these tables even if they were rewritten or truncated after its snapshot, or
+    /// fails with 40001. Under AS OF SYSTEM TIME, fails with 55000 if a table's definition has changed since.
+    pub async fn usable(&mut self, tables: &[(u32, Mode)], reader: &mut Reader) -> SqlResult<()> {
+        if tables.is_empty() {
+            return Ok(());
+        }
+        let catalog = self.snapshot();
+        if self.is_past() {
+            return self.unchanged_since(tables, &catalog);
+        }
+        // A snapshot that is not taken yet will be newer than any rewrite of these tables, so nothing needs doing.
+        let Some(read_ts) = reader.main().read_ts_taken() else { return Ok(()) };
+        let is_fixed = self.open(false)?.fixed_snapshot() == Some(read_ts);
+        for &(id, _) in tables {
+            if (catalog.is_replaced_since(id, read_ts) || (is_fixed && catalog.is_created_since(id, read_ts)))
+                && let Some(table) = catalog.by_id(id).filter(|table| !reader.is_unpublished(table.storage_id))
+            {
+                if !is_fixed {
+                    return Err(unreadable());
+                }
+                if !self.transaction.old_snapshots.contains_key(&table.storage_id) {
+                    // A slot does not wait for a running rewrite, and its stream never has the rewritten rows.
+                    if self.backend.has_slot_snapshot() {
+                        self.guard().run(check_rows_kept(reader.main(), table).boxed()).await?;
+                    }
+                    let snapshot = self.guard().run(OldSnapshot::of(reader.main(), table).boxed()).await?;
+                    self.transaction.old_snapshots.insert(table.storage_id, snapshot.map(Arc::new));
+                }
+                self.add_old_snapshots(reader);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a lookup by key could miss a row that the transaction's snapshot must see. That can happen if
+    /// the table was rewritten after the snapshot. It can also happen if another transaction deleted the row, and this
+    /// one then reused its key ([`table::dead_rows`]).
+    pub(crate) fn may_have_dead_rows(&mut self, tables: &[Table], catalog: &CatalogSnapshot) -> bool {
+        let Some(open) = self.transaction.open() else { return false };
+        let Some((txn, read_ts)) = open.txn.as_ref().zip(open.fixed_snapshot()) else { return false };
+        tables.iter().any(|table| txn.has_reinserted() || catalog.is_replaced_since(table.id, read_ts))
+    }
+
+    /// Tells `reader` how to read the tables that were rewritten after the transaction's snapshot, from the
+    /// transaction's cache.
+    pub(crate) fn add_old_snapshots(&self, reader: &mut Reader) {
+        for (storage_id, snapshot) in &self.transaction.old_snapshots {
+            snapshot.iter().for_each(|snapshot| reader.add_old_snapshot(*storage_id, snapshot));
+        }
+    }
+}

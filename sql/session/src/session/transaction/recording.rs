@@ -1,0 +1,126 @@
+//! The session's part in recording changes for logical decoding ([`table::write::recorder`]): the recorder's catalog,
+//! TRUNCATE, `pg_logical_emit_message`, and tables whose rows are recorded only after they were written.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::{
+    CatalogSnapshot, Table,
+    error::{SqlError, SqlResult, SqlState},
+    store::decoding_notes::{Message, Note, Truncation},
+    types::Datum,
+};
+use ddl::table::truncate;
+use kv::{CommitOptions, ScanOptions, Txn};
+use pg::ddl::{RelationName, Truncate};
+use proto::{Timestamp, version::Feature};
+use table::write::recorder::{ChangeRecorder, LoadRecorder};
+
+use crate::session::Session;
+
+/// Maximum bytes of a logical message with its prefix. It must fit into one proposal, like a row.
+const MAX_MESSAGE_BYTES: usize = 8 << 20;
+
+/// Records all rows of a table as inserts of `txn`, if that records the table's changes. The table must have a storage
+/// id that only this session knows.
+async fn record_contents(txn: &Txn, table: &Table) -> SqlResult<()> {
+    let Some(mut recorder) = LoadRecorder::new(txn, table) else { return Ok(()) };
+    let reader = txn.client().begin().await?;
+    let mut scan = reader.scan(ScanOptions { range: table.rows(), ..ScanOptions::default() });
+    while let Some(page) = scan.next_page().await? {
+        for (key, value) in page.rows {
+            if recorder.push(key, value)? {
+                recorder.flush().await?;
+            }
+        }
+    }
+    recorder.flush().await
+}
+
+impl Session {
+    /// Gives the recorder of the session's KV transaction `txn` the current catalog. First attaches a recorder if the
+    /// database has a publication.
+    pub(crate) fn update_recorder(&mut self, txn: &Txn) {
+        let Some(open) = self.transaction.open() else { return };
+        let (database, pending) = (self.backend.database.id, open.pending.as_deref());
+        let committed = self.catalog.of(database);
+        let has_publication = |catalog: &CatalogSnapshot| catalog.publications().next().is_some();
+        if has_publication(&committed) || pending.is_some_and(|pending| has_publication(&pending.catalog)) {
+            ChangeRecorder::attach(txn, database);
+        }
+        if let Some(recorder) = ChangeRecorder::of(txn) {
+            let catalog = pending.map_or(&committed, |pending| &pending.catalog);
+            recorder.set_catalog(txn, (catalog, &committed), pending.map(|pending| &pending.changes));
+        }
+    }
+
+    /// Returns the session's KV transaction with an up-to-date recorder, if the table with this id is published.
+    async fn recording_txn(&mut self, table: u32) -> SqlResult<Option<Txn>> {
+        if !self.snapshot().publishes(table) {
+            return Ok(None);
+        }
+        let txn = self.begun().await?;
+        self.update_recorder(&txn);
+        Ok(Some(txn))
+    }
+
+    /// Records a TRUNCATE that has just run. `before` is the catalog in which it has found its tables.
+    pub(crate) async fn record_truncate(&mut self, before: &CatalogSnapshot, statement: &Truncate) -> SqlResult<()> {
+        let tables = Vec::from_iter(truncate::tables(before, statement)?.0.iter().map(|table| table.id));
+        let Some(published) = tables.iter().copied().find(|id| before.publishes(*id)) else { return Ok(()) };
+        let Some(txn) = self.recording_txn(published).await? else { return Ok(()) };
+        let truncation =
+            Truncation { tables, cascade: statement.cascade, restart_identity: statement.restart_identity };
+        ChangeRecorder::of(&txn).map_or(Ok(()), |recorder| recorder.note(&txn, Note::Truncate(truncation)))
+    }
+
+    /// Stops recording the rows of a new table that is filled before it gets its final name, or becomes a materialized
+    /// view.
+    pub(crate) async fn postpone_recording(&mut self, name: &RelationName) -> SqlResult<()> {
+        let table = self.snapshot().relation(name)?.id;
+        if let Some(recorder) = self.recording_txn(table).await?.as_ref().and_then(ChangeRecorder::of) {
+            recorder.exclude(table);
+        }
+        Ok(())
+    }
+
+    /// Records the rows of the table with this id after [`Session::postpone_recording`], if it is published now.
+    pub(crate) async fn resume_recording(&mut self, table: u32) -> SqlResult<()> {
+        let Some(txn) = self.recording_txn(table).await? else { return Ok(()) };
+        let was_postponed = ChangeRecorder::of(&txn).is_some_and(|recorder| recorder.include(table));
+        let Some(table) = self.snapshot().by_id(table).filter(|_| was_postponed).cloned() else { return Ok(()) };
+        self.guard().run(record_contents(&txn, &table)).await
+    }
+
+    /// Implements `pg_logical_emit_message`. Returns a position of the change stream that lies just after a
+    /// non-transactional message, or before the commit of a transactional one. Fails with 54000 for a message that is
+    /// too large.
+    pub(crate) async fn emit_message(&mut self, arguments: &[Datum]) -> SqlResult<Datum> {
+        let (transactional, prefix, content) = match arguments {
+            [Datum::Bool(transactional), Datum::Text(prefix), Datum::Bytea(content), ..] => {
+                (*transactional, prefix, content.clone())
+            }
+            [Datum::Bool(transactional), Datum::Text(prefix), Datum::Text(content), ..] => {
+                (*transactional, prefix, Bytes::copy_from_slice(content.as_str().as_bytes()))
+            }
+            _ => return Err(SqlError::internal("pg_logical_emit_message has arguments of other types")),
+        };
+        if prefix.as_str().len() + content.len() > MAX_MESSAGE_BYTES {
+            let message = format!("a logical message has at most {MAX_MESSAGE_BYTES} bytes");
+            return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let note = Note::Message(Message { transactional, prefix: prefix.as_str().to_owned(), content });
+        let (gateway, database) = (Arc::clone(&self.gateway), self.backend.database.id);
+        gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
+        let txn = if transactional { self.begun().await? } else { gateway.client().begin().await? };
+        ChangeRecorder::attach(&txn, database);
+        ChangeRecorder::of(&txn).map_or(Ok(()), |recorder| recorder.note(&txn, note))?;
+        let position = replication::Lsn::at(match transactional {
+            true => {
+                txn.make_room().await.map(|()| Timestamp::new(txn.start_ts().physical_ms().saturating_sub(1), 0))?
+            }
+            false => txn.commit(CommitOptions::default()).await?,
+        });
+        Ok(Datum::Other(position.0.to_be_bytes().to_vec().into()))
+    }
+}

@@ -1,0 +1,183 @@
+//! Internal retries after a conflict: an attempt that the client never sees must leave nothing in the session.
+//!
+//! A rollback undoes what belongs to the transaction. Every other effect of a statement is handled in one of two ways:
+//!
+//! - [`Session::rewind`] restores it from a [`Checkpoint`]: notices, `currval`, the names of custom settings.
+//! - It is a *lasting effect*, such as a session's advisory lock or a FETCH from a held cursor. The statement is then
+//!   not retried, and the client gets the error.
+//!
+//! The second way is the default: a session function or a nested command has a lasting effect unless it is listed here.
+
+use std::sync::Arc;
+
+use catalog::error::SqlError;
+use executor::plan_cache::CachedQuery;
+use gateway::sequence::CurrentValues;
+use sqlparser::ast::Statement;
+
+use super::RoutineState;
+use crate::{
+    plan::PlanKind,
+    session::{
+        Session,
+        protocol::portal::{HoldState, Portal},
+        settings::Values,
+    },
+};
+
+/// The session functions that change nothing, or nothing that outlives a rollback. `*` stands for any end of the name.
+const REPEATABLE_FUNCTIONS: &[&str] = &[
+    "current_*",
+    "lo_*",
+    "loread",
+    "lowrite",
+    "pg_advisory_xact_lock*",
+    "pg_blocking_pids",
+    "pg_client_encoding",
+    "pg_conf_load_time",
+    "pg_current_*",
+    "pg_database_size",
+    "pg_event_trigger_*",
+    "pg_export_snapshot",
+    "pg_indexes_size",
+    "pg_notify",
+    "pg_postmaster_start_time",
+    "pg_relation_size",
+    "pg_sequence_last_value",
+    "pg_settings_get_flags",
+    "pg_sleep*",
+    "pg_stat_clear_snapshot",
+    "pg_stat_get_*",
+    "pg_stat_have_stats",
+    "pg_table_size",
+    "pg_total_relation_size",
+    "pg_try_advisory_xact_lock*",
+    "pg_xact_status",
+    "set_config",
+    "txid_*",
+    pg::LISTENING_CHANNEL,
+    pg::check_table::NAME,
+];
+
+/// Returns whether a call of this session function leaves nothing behind once its transaction is rolled back.
+pub(crate) fn is_repeatable_function(name: &str) -> bool {
+    REPEATABLE_FUNCTIONS.iter().any(|known| known.strip_suffix('*').map_or(name == *known, |own| name.starts_with(own)))
+}
+
+/// Returns whether a command that a function issues leaves nothing behind once its transaction is rolled back.
+pub(crate) fn is_repeatable_command(kind: &PlanKind) -> bool {
+    match kind {
+        PlanKind::Empty | PlanKind::Utility | PlanKind::Define(_) | PlanKind::CreateAs(_) => true,
+        PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Declare(_) | PlanKind::Explain(_) => true,
+        PlanKind::Command(statement) => matches!(
+            **statement,
+            Statement::NOTIFY { .. }
+                | Statement::LISTEN { .. }
+                | Statement::UNLISTEN { .. }
+                | Statement::ShowVariable { .. }
+                | Statement::Set(_)
+        ),
+        PlanKind::Prepare(_) | PlanKind::Fetch(_) | PlanKind::Copy(_) => false,
+    }
+}
+
+/// The session's state before the first attempt of a transaction, as far as a rollback does not restore it.
+pub(crate) struct Checkpoint {
+    /// The numbers of unsent notices, of commands and of functions.
+    notices: (usize, usize),
+    /// The number of unsent ParameterStatus messages.
+    changes: usize,
+    settings: Values,
+    sequences: CurrentValues,
+    unnamed_cursors: u64,
+}
+
+impl Session {
+    /// Records the state to which [`Session::rewind`] returns. No response may be sent between the two calls.
+    pub(crate) fn checkpoint(&self) -> Checkpoint {
+        // The patterns name every field, so that a new one does not compile without a decision about retries.
+        let Session {
+            backend,
+            settings,
+            transaction,
+            notices,
+            changes,
+            // A change of these is a lasting effect, except for the cursors that a rollback closes.
+            statements: _,
+            portals: _,
+            // These are caches, or belong to the client's message.
+            node: _,
+            gateway: _,
+            catalog: _,
+            active: _,
+            copy_in: _,
+            deadline: _,
+            has_temporary: _,
+            schema_changes: _,
+            view: _,
+        } = self;
+        let RoutineState {
+            unnamed_cursors,
+            // A change of these is a lasting effect.
+            origin: _,
+            is_seeded: _,
+            // These end with the command that sets them.
+            is_in_vacuum: _,
+            ddl_commands: _,
+        } = &transaction.routines;
+        Checkpoint {
+            notices: (notices.len(), backend.notice_count()),
+            changes: changes.len(),
+            settings: settings.values(),
+            sequences: backend.sequences.current_values(),
+            unnamed_cursors: *unnamed_cursors,
+        }
+    }
+
+    /// Returns whether the transaction that has failed with `error` may run again without the client's knowledge.
+    pub(crate) fn may_retry(&self, error: &SqlError) -> bool {
+        error.is_retryable() && !self.transaction.has_lasting_effect
+    }
+
+    /// Rolls back a failed attempt, and removes its other traces from the session.
+    pub(crate) fn rewind(&mut self, checkpoint: &Checkpoint) {
+        let Checkpoint { notices: _, changes, settings, sequences, unnamed_cursors } = checkpoint;
+        self.rollback();
+        self.discard_notices(checkpoint);
+        self.changes.truncate(*changes);
+        self.settings.remove_newer_than(settings);
+        self.backend.sequences.restore(sequences);
+        self.transaction.routines.unnamed_cursors = *unnamed_cursors;
+    }
+
+    /// Drops the notices that were raised since `checkpoint`.
+    pub(crate) fn discard_notices(&mut self, checkpoint: &Checkpoint) {
+        self.notices.truncate(checkpoint.notices.0);
+        self.backend.truncate_notices(checkpoint.notices.1);
+    }
+
+    /// Records that the client's message has had an effect that [`Session::rewind`] cannot undo.
+    pub(crate) fn note_lasting_effect(&mut self) {
+        self.transaction.has_lasting_effect = true;
+    }
+
+    /// Records that a function moves or closes the portal `name`. That lasts unless a rollback closes the portal.
+    pub(crate) fn note_portal_use(&mut self, name: &str) {
+        if self.portals.get(name).is_some_and(|portal| portal.hold == HoldState::Done || portal.cursor.is_none()) {
+            self.note_lasting_effect();
+        }
+    }
+
+    /// Returns whether a portal's expressions and those of its tables have no lasting effect. Triggers are left out.
+    pub(crate) fn is_repeatable(&self, portal: &Portal) -> bool {
+        let may_last =
+            |name: &str| name == "setval" || (pg::overrides::is_sessions(name) && !is_repeatable_function(name));
+        let may_have_effect = |query: &Arc<CachedQuery>| {
+            let mut tables = query.tables.iter().filter_map(|(id, _)| query.catalog().by_id(*id));
+            query.statement().calls_users()
+                || query.statement().functions().any(may_last)
+                || tables.any(|table| table.family.callable.has_session_expression())
+        };
+        !self.transaction.routines.is_seeded && !portal.plan.queries().iter().any(may_have_effect)
+    }
+}

@@ -1,0 +1,216 @@
+//! SAVEPOINT, ROLLBACK TO and RELEASE, for a transaction's writes, locks, settings and schema changes.
+//!
+//! A statement that fails after a savepoint releases the locks taken since, but keeps the transaction so that ROLLBACK
+//! TO can resume it. [`ddl::savepoint`] describes how schema changes are rolled back.
+
+use std::sync::Arc;
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use ddl::{
+    PendingDdl,
+    savepoint::{DdlSavepoint, StorageMove},
+};
+use table::write::recorder::ChangeRecorder;
+
+use super::{ChangedSettings, OpenTransaction, Savepoint, State};
+use crate::session::{Session, TransactionStatus, protocol::portal::RunningStatement, query::run::guarded};
+
+/// Maximum number of savepoints that a transaction holds at a time. Each may keep a few kilobytes of settings.
+const MAX_SAVEPOINTS: usize = 100_000;
+
+/// Returns error 3B001 for an unknown savepoint.
+fn unknown(name: &str) -> SqlError {
+    SqlError::new(SqlState("3B001"), format!("savepoint \"{name}\" does not exist"))
+}
+
+fn position(open: &OpenTransaction, name: &str) -> SqlResult<usize> {
+    open.savepoints.iter().rposition(|savepoint| savepoint.name == name).ok_or_else(|| unknown(name))
+}
+
+impl Session {
+    /// Fails with 25P01 outside of a transaction block.
+    fn in_block_for(&self, command: &str) -> SqlResult<()> {
+        if self.in_block() {
+            return Ok(());
+        }
+        let message = format!("{command} can only be used in transaction blocks");
+        Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message))
+    }
+
+    /// Runs SAVEPOINT. Fails with 25P01 outside of a transaction block.
+    pub(crate) async fn savepoint(&mut self, name: String) -> SqlResult<RunningStatement> {
+        self.in_block_for("SAVEPOINT")?;
+        self.place_savepoint(name).await?;
+        Ok(RunningStatement::done("SAVEPOINT"))
+    }
+
+    /// Sets a savepoint. Unlike the SAVEPOINT statement, this also works outside of a transaction block.
+    pub(crate) async fn place_savepoint(&mut self, name: String) -> SqlResult<()> {
+        self.materialize_cursors().await?;
+        let txn = self.begun().await?;
+        let (values, advisory) = (self.settings.values(), self.backend.advisory.place());
+        let said = self.backend.pending.lock().place();
+        let tables = (self.transaction.fence.place(), self.transaction.tables.place());
+        let gateway = Arc::clone(&self.gateway);
+        let open = self.open(false)?;
+        if open.savepoints.len() == MAX_SAVEPOINTS {
+            let message = format!("a transaction has at most {MAX_SAVEPOINTS} savepoints");
+            return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
+        }
+        let last = open.savepoints.last().map(|savepoint| &savepoint.schema);
+        let schema = DdlSavepoint::now(&gateway, open.pending.as_ref(), last).await?;
+        let settings = (values, open.settings.clone());
+        let deferred = open.deferred.lock().place();
+        let (place, read_only) = (txn.savepoint(), open.read_only);
+        open.savepoints.push(Savepoint {
+            name,
+            place,
+            writer_id: txn.new_writer_id(),
+            fills: Vec::new(),
+            rows: txn.lock_place(),
+            unlocking: None,
+            read_only,
+            advisory,
+            tables,
+            schema,
+            said,
+            settings,
+            deferred,
+            noted_catalog: ChangeRecorder::of(&txn).map(ChangeRecorder::noted_catalog).unwrap_or_default(),
+        });
+        self.transaction.cumulative.counters.begin_subtransaction(self.transaction.savepoint_count());
+        self.update_writer_id();
+        Ok(())
+    }
+
+    /// Makes the rows that are written from now on get the `xmin` of the innermost subtransaction.
+    fn update_writer_id(&self) {
+        let State::Open(open) = &self.transaction.state else { return };
+        let Some(txn) = &open.txn else { return };
+        let id = open.savepoints.last().map_or(txn.start_ts().0, |savepoint| savepoint.writer_id);
+        txn.set_writer_id(id);
+        self.transaction.fills.tables().iter().for_each(|(_, filling)| filling.set_writer_id(id));
+    }
+
+    /// Runs RELEASE, which removes the savepoint and all later ones.
+    pub(crate) fn release(&mut self, name: &str) -> SqlResult<RunningStatement> {
+        self.in_block_for("RELEASE SAVEPOINT")?;
+        self.forget_savepoint(name)?;
+        Ok(RunningStatement::done("RELEASE"))
+    }
+
+    /// Removes a savepoint and all later ones, and keeps the changes made since.
+    pub(crate) fn forget_savepoint(&mut self, name: &str) -> SqlResult<()> {
+        let open = self.open(false)?;
+        let at = position(open, name)?;
+        let read_only = open.savepoints[at].read_only;
+        open.savepoints.truncate(at);
+        open.large_objects.release(at);
+        open.read_only = read_only;
+        self.portals.values_mut().for_each(|portal| portal.savepoints = portal.savepoints.min(at));
+        self.backend.sequences.set_read_only(read_only);
+        self.transaction.cumulative.counters.end_subtransactions(at, true);
+        self.update_writer_id();
+        Ok(())
+    }
+
+    /// Runs ROLLBACK TO, which also recovers a failed transaction.
+    pub(crate) async fn roll_back_to(&mut self, name: &str) -> SqlResult<RunningStatement> {
+        self.in_block_for("ROLLBACK TO SAVEPOINT")?;
+        self.return_to_savepoint(name).await?;
+        Ok(RunningStatement::done("ROLLBACK"))
+    }
+
+    /// Undoes everything that the transaction has done since the named savepoint.
+    pub(crate) async fn return_to_savepoint(&mut self, name: &str) -> SqlResult<()> {
+        let (at, schema, pending) = match &self.transaction.state {
+            State::Open(open) | State::Failed { kept: Some(open), .. } => {
+                let at = position(open, name)?;
+                (at, open.savepoints[at].schema.clone(), open.pending.clone())
+            }
+            _ => return Err(unknown(name)),
+        };
+        let gateway = Arc::clone(&self.gateway);
+        let restored = guarded(self, async { schema.restore(&gateway, pending.as_deref()).await }).await?;
+        let (State::Open(open) | State::Failed { kept: Some(open), .. }) = &mut self.transaction.state else {
+            return Err(unknown(name));
+        };
+        let unlocking = open.savepoints.last_mut().and_then(|savepoint| savepoint.unlocking.take());
+        if let Some(unlocking) = unlocking {
+            unlocking.await;
+        }
+        open.savepoints.truncate(at + 1);
+        open.large_objects.roll_back_to(at);
+        let moved = Vec::from_iter(restored.1.iter().map(|(from, _)| *from));
+        self.portals.retain(|_, portal| {
+            portal.savepoints <= at
+                && !pending.as_ref().is_some_and(|pending| portal.still_reads(&moved, &pending.catalog))
+        });
+        open.read_only = open.savepoints[at].read_only;
+        if let Some(txn) = &open.txn
+            && let Err(error) = txn.roll_back_to(&open.savepoints[at].place).await
+        {
+            // The rollback failed and the state of the transaction's writes is unknown, so no savepoint is usable any
+            // more.
+            open.savepoints.clear();
+            gateway.collect(restored.1.into_iter().map(|(_, to)| to).collect());
+            self.fail(false);
+            return Err(error.into());
+        }
+        self.backend.advisory.end_since(open.savepoints[at].advisory);
+        let (used, locked) = open.savepoints[at].tables;
+        self.transaction.fence.end_since(used);
+        self.transaction.tables.end_since(locked);
+        self.backend.pending.lock().roll_back_to(open.savepoints[at].said);
+        open.deferred.lock().roll_back_to(&open.savepoints[at].deferred);
+        let (values, ended) = open.savepoints[at].settings.clone();
+        // `open.settings` has the values to apply when the transaction commits or rolls back. Reset it to its state at
+        // the savepoint. If no SET had run by then, the savepoint's values apply in both cases.
+        let unchanged = || ChangedSettings { rolled_back: values.clone(), committed: values.clone() };
+        open.settings = open.settings.is_some().then(|| ended.unwrap_or_else(unchanged));
+        let changes = self.settings.restore(&values);
+        self.changes.extend(changes);
+        if self.transaction.status() == TransactionStatus::Failed
+            && let State::Failed { kept: Some(open), .. } = std::mem::replace(&mut self.transaction.state, State::Idle)
+        {
+            self.transaction.state = State::Open(open);
+        }
+        self.transaction.cumulative.counters.end_subtransactions(at, false);
+        self.transaction.cumulative.counters.begin_subtransaction(at + 1);
+        self.restore_schema(at, restored).await
+    }
+
+    /// Resets the pending schema changes to those of the savepoint `at`, and deletes the storage created since.
+    async fn restore_schema(
+        &mut self,
+        at: usize,
+        (restored, moves): (Option<PendingDdl>, Vec<StorageMove>),
+    ) -> SqlResult<()> {
+        let gateway = Arc::clone(&self.gateway);
+        let open = self.open(false)?;
+        if let Some(now) = &open.pending {
+            let (storage, indexes) = now.made_since(restored.as_ref());
+            gateway.collect(storage);
+            gateway.collect_indexes(indexes);
+        }
+        open.pending = restored.map(Arc::new);
+        let txn = open.txn.clone();
+        if let Some(txn) = &txn {
+            open.savepoints[at].writer_id = txn.new_writer_id();
+            if let Some(recorder) = ChangeRecorder::of(txn) {
+                recorder.roll_back_to(open.savepoints[at].noted_catalog.clone());
+            }
+        }
+        if !moves.is_empty() {
+            // ROLLBACK TO has restored some tables by copying them to new key prefixes. Record the new prefixes in the
+            // savepoint, because the transaction may roll back to it again.
+            let schema = DdlSavepoint::now(&gateway, open.pending.as_ref(), None).await;
+            open.savepoints[at].schema = schema?;
+        }
+        self.update_writer_id();
+        self.rebase();
+        txn.iter().for_each(|txn| self.update_recorder(txn));
+        catalog::user_types::learn(&self.snapshot());
+        Ok(())
+    }
+}

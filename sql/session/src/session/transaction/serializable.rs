@@ -1,0 +1,131 @@
+//! The parts of SERIALIZABLE that the session implements: safe snapshots for DEFERRABLE transactions (PostgreSQL
+//! manual, SET TRANSACTION), and conflicts with concurrent schema changes.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    store,
+};
+use futures::future::BoxFuture;
+use kv::Txn;
+use pg::settings::{ModeScope, TransactionModes};
+use proto::wire::SessionStatus;
+use syntax::parse::transaction_control;
+use table::write::Isolation;
+
+use super::OpenTransaction;
+use crate::session::{
+    Session, protocol::portal::RunningStatement, settings::log_settings::LogClass, utility::UtilityStatement,
+};
+
+/// The first pause between polls while a DEFERRABLE transaction waits for writers to end. It doubles each time.
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+/// The longest pause between polls while a DEFERRABLE transaction waits for writers to end.
+const MAX_PAUSE: Duration = Duration::from_millis(200);
+
+impl OpenTransaction {
+    /// Returns whether the transaction is SERIALIZABLE READ ONLY DEFERRABLE and has no snapshot yet.
+    pub(crate) fn needs_safe_snapshot(&self) -> bool {
+        self.deferrable
+            && self.read_only
+            && self.isolation == Isolation::Serializable
+            && self.fixed_snapshot().is_none()
+    }
+}
+
+/// Adds the definitions of these enum types to a serializable transaction's read set. A concurrent ALTER TYPE … ADD
+/// VALUE then counts as a read-write conflict with this transaction.
+pub(crate) async fn read_enum_definitions(txn: &Txn, ids: &BTreeSet<u32>) -> SqlResult<()> {
+    if txn.is_serializable() {
+        let keys = ids.iter().map(|id| store::id_key(store::OBJECTS, *id)).filter(|key| !txn.has_read(key));
+        for key in Vec::from_iter(keys) {
+            txn.get(&key).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs a BEGIN, SET TRANSACTION or similar statement with `[NOT] DEFERRABLE`, an option that sqlparser lacks.
+impl UtilityStatement for TransactionModes {
+    fn log_class(&self) -> LogClass {
+        LogClass::All
+    }
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            let running = session.command(&Arc::new(transaction_control(self)), single).await?;
+            match (self.deferrable, self.scope) {
+                (Some(on), ModeScope::Session) => {
+                    session.assign("default_transaction_deferrable", Some(if on { "on" } else { "off" }), false)?
+                }
+                (Some(on), _) if session.in_block() => session.set_deferrable(on)?,
+                _ => {}
+            }
+            Ok(running)
+        })
+    }
+}
+
+impl Session {
+    /// Sets DEFERRABLE for the open transaction. Fails with 25001 after a savepoint or a query.
+    pub(crate) fn set_deferrable(&mut self, deferrable: bool) -> SqlResult<()> {
+        let open = self.open(false)?;
+        let too_late = |why: &str| {
+            Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, format!("SET TRANSACTION [NOT] DEFERRABLE {why}")))
+        };
+        if !open.savepoints.is_empty() {
+            return too_late("cannot be called within a subtransaction");
+        }
+        if open.txn.is_some() && !open.unread {
+            return too_late("must be called before any query");
+        }
+        open.deferrable = deferrable;
+        Ok(())
+    }
+
+    /// Takes a safe snapshot for a DEFERRABLE transaction: retries until no concurrent serializable writer can cause an
+    /// anomaly with it. Fails with 57014 if the wait is cancelled.
+    pub(crate) async fn take_safe_snapshot(&mut self) -> SqlResult<Txn> {
+        loop {
+            let txn = self.begun().await?.with_late_snapshot().await?;
+            self.backend.set_read_only();
+            let waited = self.guard().run(self.wait_for_writers(&txn)).await;
+            self.backend.set_safe_snapshot_blockers(Vec::new());
+            waited?;
+            if txn.make_snapshot_safe() {
+                let open = self.open(false)?;
+                open.unread = false;
+                return Ok(open.txn.insert(txn).clone());
+            }
+        }
+    }
+
+    /// Waits until all read-write SERIALIZABLE transactions in this database that began before the snapshot have ended.
+    async fn wait_for_writers(&mut self, txn: &Txn) -> SqlResult<()> {
+        let (backend, mut pause) = (Arc::clone(&self.backend), FIRST_PAUSE);
+        let is_blocker = |session: &SessionStatus| {
+            (1..txn.first_snapshot().0).contains(&session.transaction)
+                && session.isolation == Isolation::Serializable.name()
+                && session.database_id == backend.database.id
+                && !session.read_only
+        };
+        loop {
+            let sessions = txn.client().gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
+            let blockers = Vec::from_iter(sessions.filter(is_blocker).map(|session| session.transaction));
+            if blockers.is_empty() {
+                return Ok(());
+            }
+            backend.set_safe_snapshot_blockers(blockers);
+            self.gateway.config().clock.sleep(pause).await;
+            pause = (2 * pause).min(MAX_PAUSE);
+        }
+    }
+
+    /// Returns whether a table that the transaction uses was rewritten, or got new indexes or partitions, after the
+    /// snapshot. Serialization conflicts are detected by key, so one on such a table's new keys could go unnoticed.
+    pub(crate) fn has_newer_table(&self, txn: &Txn) -> bool {
+        let (catalog, snapshot) = (self.snapshot(), txn.first_snapshot());
+        let is_newer = |table| catalog.usable_from(table) > snapshot || catalog.is_created_since(table, snapshot);
+        self.transaction.fence.uses().iter().any(|used| is_newer(used.table))
+    }
+}

@@ -1,0 +1,86 @@
+//! Exported snapshots (PostgreSQL manual, 9.27.5): sessions on any nodes read at the same timestamp.
+//!
+//! A snapshot's identifier consists of the exporting session's process id and the timestamp. The exporter's open
+//! transaction keeps garbage collection from removing the row versions at that timestamp.
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use proto::Timestamp;
+use table::write::Isolation;
+
+use crate::session::{Session, protocol::portal::RunningStatement};
+
+fn identifier(pid: u32, ts: Timestamp) -> String {
+    format!("{pid:08X}-{:016X}-1", ts.0)
+}
+
+fn parse(identifier: &str) -> Option<(u32, Timestamp)> {
+    let (pid, ts) = identifier.strip_suffix("-1")?.split_once('-')?;
+    Some((u32::from_str_radix(pid, 16).ok()?, Timestamp(u64::from_str_radix(ts, 16).ok()?)))
+}
+
+impl Session {
+    /// Implements `pg_export_snapshot()`. Fails with 25001 after a savepoint.
+    pub(crate) async fn export_snapshot(&mut self) -> SqlResult<String> {
+        let open = self.open(false)?;
+        if !open.savepoints.is_empty() {
+            return Err(SqlError::new(
+                SqlState::ACTIVE_SQL_TRANSACTION,
+                "cannot export a snapshot from a subtransaction",
+            ));
+        }
+        let txn = self.txn().await?;
+        if self.open(false)?.near || txn.first_snapshot() < txn.start_ts() {
+            return Err(SqlError::unsupported("an export of an imported or past snapshot"));
+        }
+        Ok(identifier(self.backend.pid, txn.read_ts().await?))
+    }
+
+    /// Exports the snapshot at `ts` outside of a transaction, until the next command of this replication connection.
+    /// Returns its identifier. The caller must keep garbage collection below `ts` during the call.
+    pub(crate) fn export_past_snapshot(&self, ts: Timestamp) -> String {
+        self.backend.set_exported_snapshot(Some(self.gateway.client().begin_at(ts)));
+        identifier(self.backend.pid, ts)
+    }
+
+    /// Runs SET TRANSACTION SNAPSHOT. Fails with 22023 unless the exporting transaction is still open, and with 0A000
+    /// if it is in another database.
+    pub(crate) async fn import_snapshot(&mut self, identifier: &str) -> SqlResult<RunningStatement> {
+        let open = self.open(false)?;
+        if open.txn.is_some() || open.pending.is_some() || !open.savepoints.is_empty() {
+            let message = "SET TRANSACTION SNAPSHOT must be called before any query";
+            return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        match open.isolation {
+            Isolation::RepeatableRead => {}
+            Isolation::Serializable => return Err(SqlError::unsupported("an imported snapshot at SERIALIZABLE")),
+            Isolation::ReadUncommitted | Isolation::ReadCommitted => {
+                let message =
+                    "a snapshot-importing transaction must have isolation level SERIALIZABLE or REPEATABLE READ";
+                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
+        }
+        let message = format!("invalid snapshot identifier: \"{identifier}\"");
+        let invalid = || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message.clone());
+        let ((pid, ts), client) = (parse(identifier).ok_or_else(invalid)?, self.gateway.client().clone());
+        // Begin this transaction first, and only then check that the exporting transaction is still open. That way the
+        // snapshot is protected from garbage collection without a gap.
+        let txn = client.begin_with_snapshot(ts).await?;
+        let mut sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
+        let exporter = sessions.find(|session| {
+            let is_of_slot = session.exported_snapshot != 0 && session.exported_snapshot == ts.0;
+            session.pid == pid && (is_of_slot || (1..=ts.0).contains(&session.transaction))
+        });
+        let exporter = exporter.filter(|_| ts < txn.start_ts()).ok_or_else(invalid)?;
+        if exporter.database_id != self.backend.database.id {
+            return Err(SqlError::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "cannot import a snapshot from a different database",
+            ));
+        }
+        self.begin_with(&txn)?.unread = false;
+        if exporter.exported_snapshot == ts.0 {
+            self.backend.set_slot_snapshot();
+        }
+        Ok(RunningStatement::done("SET"))
+    }
+}

@@ -1,0 +1,231 @@
+//! LOCK TABLE, and waiting for tables that others have locked.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use catalog::{
+    CatalogSnapshot, FenceOutcome,
+    access::Class,
+    analyzer_catalog,
+    error::{SqlError, SqlResult, SqlState},
+    name::RelationName,
+    role::acl,
+    store,
+    table_locks::Mode,
+};
+use ddl::PendingDdl;
+use gateway::table_locks::{TableLockRequest, WeakLockRequest, not_available};
+use pg::ddl::Lock;
+use table::write::locking;
+
+use crate::session::{Session, protocol::portal::RunningStatement, query::run::guarded};
+
+/// Returns the ids and names of the relations that LOCK TABLE locks for `name`: a table and its descendants, or a view
+/// and all that it reads. Fails with 42501 if the user lacks the privilege for `mode`.
+fn lock_targets(
+    catalog: &CatalogSnapshot,
+    name: &RelationName,
+    only: bool,
+    mode: Mode,
+) -> SqlResult<Vec<(u32, String)>> {
+    let any = match mode {
+        Mode::AccessShare => acl::SELECT,
+        Mode::RowExclusive => acl::INSERT | acl::UPDATE | acl::DELETE | acl::TRUNCATE,
+        _ => acl::UPDATE | acl::DELETE | acl::TRUNCATE,
+    };
+    let family = |id: u32| catalog.visible_descendants(id).into_iter().map(|table| (table.id, table.name.clone()));
+    let found = match catalog.relation(name) {
+        Ok(table) => {
+            catalog.check_columns(table, &[], any)?;
+            return Ok(family(table.id).filter(|(id, _)| !only || *id == table.id).collect());
+        }
+        Err(error) => catalog.securable_relation(&name.pair()).map_err(|_| error)?,
+    };
+    let view_of = |oid: u32| catalog.object(pg::oids::object_of(oid)?).filter(|own| own.kind == pg::ObjectKind::View);
+    let Some(view) = view_of(found.oid) else {
+        return Err(SqlError::unsupported(format!("LOCK of the {} \"{}\"", found.class.noun(), found.name)));
+    };
+    catalog.check(&found, any)?;
+    let mut targets = vec![(view.id, view.name.clone())];
+    for (oid, through) in analyzer_catalog::about(view.id, catalog)?.relations_of_view(&view.schema, &view.name)? {
+        let Some(relation) = catalog.securable(oid) else { continue };
+        match (view_of(oid), pg::oids::id_of(oid).and_then(|id| catalog.by_id(id))) {
+            (Some(inner), _) => targets.push((inner.id, inner.name.clone())),
+            (_, Some(table)) if relation.class == Class::Table => targets.extend(family(table.id)),
+            _ => continue,
+        }
+        if catalog.held(catalog.reader(through), &relation).privileges & any == 0 {
+            return Err(relation.refusal());
+        }
+    }
+    Ok(targets)
+}
+
+impl Session {
+    /// Returns the options with which the statement `sql` requests table locks.
+    pub(crate) fn ask(&self, sql: &str) -> TableLockRequest {
+        TableLockRequest { wait: true, timeout: self.lock_timeout(), label: locking::label(sql) }
+    }
+
+    /// Runs LOCK TABLE. Fails with 25P01 outside of a transaction block, and with 55P03 if NOWAIT would have to wait.
+    pub(crate) async fn lock_tables(&mut self, lock: &Lock, sql: &str, single: bool) -> SqlResult<RunningStatement> {
+        if single && !self.in_block() {
+            let message = "LOCK TABLE can only be used in transaction blocks";
+            return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+        }
+        if self.is_past() {
+            return Err(SqlError::unsupported("LOCK TABLE in a transaction AS OF SYSTEM TIME"));
+        }
+        let mode = Mode::ALL[lock.mode];
+        let ask = TableLockRequest { wait: !lock.nowait, ..self.ask(sql) };
+        for target in &lock.tables {
+            let held = self.catalog.held();
+            guarded(self, held).await?;
+            let mut locked = Vec::new();
+            // Resolve the name again after locking, until the result is stable. Another session may have dropped or
+            // replaced a relation during the lock wait.
+            loop {
+                let wanted = lock_targets(&self.snapshot(), &target.name, target.only, mode)?;
+                if wanted == locked {
+                    break;
+                }
+                for (id, name) in &wanted {
+                    if !self.is_own(*id) {
+                        self.lock_id((*id, name), mode, &ask).await?;
+                    }
+                }
+                locked = wanted;
+            }
+        }
+        Ok(RunningStatement::done("LOCK TABLE"))
+    }
+
+    /// Locks the tables that `wanted` returns. It is called again after each round of locking, because names may
+    /// resolve differently by then.
+    pub(crate) async fn lock_for(
+        &mut self,
+        sql: &str,
+        wanted: impl Fn(&CatalogSnapshot) -> Vec<(u32, Mode)>,
+    ) -> SqlResult<()> {
+        let ask = self.ask(sql);
+        loop {
+            self.rebase();
+            let snapshot = self.snapshot();
+            let fence = Arc::clone(&self.transaction.fence);
+            let is_missing = |(id, mode): &(u32, Mode)| !self.is_own(*id) && !fence.held(*id).cover(*mode);
+            let missing: Vec<(u32, Mode)> = wanted(&snapshot).into_iter().filter(is_missing).collect();
+            if missing.is_empty() {
+                return Ok(());
+            }
+            for (id, mode) in missing {
+                let name = snapshot.by_id(id).map(|table| table.name.clone()).unwrap_or_default();
+                self.lock_id((id, &name), mode, &ask).await?;
+            }
+        }
+    }
+
+    /// Returns whether the catalog object with this id was created by this transaction, so that no other one sees it.
+    pub(crate) fn is_own(&self, id: u32) -> bool {
+        !self.catalog.current().has(id)
+    }
+
+    /// Locks what a statement has changed and no table lock covers, until the transaction ends: ownership and privilege
+    /// records, objects such as types and functions, and the names of new functions and operators.
+    ///
+    /// Returns `false` if another transaction has changed one of them first. By then this node's catalog includes that
+    /// change, so the caller can retry the statement at once.
+    pub(crate) async fn lock_records(&mut self, pending: &PendingDdl, tag: &str) -> SqlResult<bool> {
+        let earlier = self.open(false)?.pending.clone();
+        let mut changes = Vec::from_iter(&pending.changes.protections);
+        changes.retain(|(key, _)| {
+            let id = pg::oids::object_of(key.1).or_else(|| pg::oids::table_of(key.1));
+            id.is_none_or(|id| !self.is_own(id))
+                && earlier.as_ref().is_none_or(|earlier| !earlier.changes.protections.contains_key(*key))
+        });
+        let mut objects = Vec::from_iter(&pending.changes.put_objects);
+        objects.retain(|new| {
+            let old = earlier.as_ref().and_then(|earlier| earlier.catalog.object(new.id));
+            old.is_none_or(|old| !Arc::ptr_eq(old, new))
+        });
+        let (database, expected) = (self.backend.database.id, &pending.changes.expected);
+        let (altered, mut overloads): (Vec<_>, Vec<_>) =
+            objects.into_iter().partition(|new| expected.contains_key(&new.id));
+        overloads.retain(|new| matches!(new.kind, pg::ObjectKind::Function | pg::ObjectKind::Operator));
+        let mut keys = BTreeSet::from_iter(changes.iter().map(|(key, _)| store::protection_key(**key)));
+        let dropped_earlier = earlier.as_ref().map_or(0, |earlier| earlier.changes.dropped_objects.len());
+        let dropped = pending.changes.dropped_objects.get(dropped_earlier..).unwrap_or_default();
+        keys.extend(altered.iter().map(|new| &new.id).chain(dropped).map(|id| store::id_key(store::OBJECTS, *id)));
+        keys.extend(overloads.iter().map(|new| store::name_key(database, &new.schema, &new.name)));
+        if keys.is_empty() {
+            return Ok(true);
+        }
+        let keys = Vec::from_iter(keys);
+        let (client, tables) = (self.gateway.client().clone(), Arc::clone(&self.transaction.tables));
+        let txn = self.begun().await?;
+        let lock = self.ask(tag).row_lock(kv::RowLockMode::Update);
+        guarded(self, async {
+            txn.lock_rows(&keys, &lock).await?;
+            tables.reach_version(store::version(&client.begin().await?).await?).await
+        })
+        .await?;
+        let (newest, own) = (self.catalog.current(), self.catalog.of(database));
+        let is_known =
+            |id: u32| pending.changes.namesakes.contains(&id) || pending.changes.dropped_objects.contains(&id);
+        Ok(changes.iter().all(|(key, change)| newest.protections().get(*key) == change.before.as_ref())
+            && altered.iter().all(|new| newest.object(new.id).map(|old| &old.version) == expected.get(&new.id))
+            && dropped.iter().all(|id| newest.has(*id))
+            && overloads.iter().all(|new| own.namesakes(new).all(is_known)))
+    }
+
+    /// Locks a table by its id.
+    pub(crate) async fn lock_id(
+        &mut self,
+        (table, name): (u32, &str),
+        mode: Mode,
+        ask: &TableLockRequest,
+    ) -> SqlResult<()> {
+        let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
+        fence.check()?;
+        if !mode.is_strong() {
+            return self.use_table((table, name), mode, ask).await;
+        }
+        if fence.held(table).cover(mode) {
+            return Ok(());
+        }
+        // A second KV transaction is needed to store this session as a lock holder. Begin both concurrently, so that
+        // their start timestamps come from one request to PD.
+        let client = self.gateway.client().clone();
+        let (txn, entering) = futures::future::join(self.begun(), client.begin()).await;
+        let (txn, entering) = (txn?, entering?);
+        fence.wants(Some((table, mode)));
+        let taken = guarded(self, tables.take((&txn, entering), &fence, (table, mode), ask)).await;
+        fence.wants(None);
+        fence.check()?;
+        if taken? { Ok(()) } else { Err(not_available(name)) }
+    }
+
+    async fn use_table(&mut self, (table, name): (u32, &str), mode: Mode, ask: &TableLockRequest) -> SqlResult<()> {
+        // The last two arguments are catalog versions for detecting a stale plan. There is no plan here, so pass 0.
+        while let FenceOutcome::Blocked(table, mode) = self.transaction.fence.enter(&[(table, mode)], false, 0, || 0) {
+            if !self.wait_for_table((table, mode), ask).await? {
+                return Err(not_available(name));
+            }
+        }
+        self.begun().await.map(drop)
+    }
+
+    /// Waits until no other session's lock on the table conflicts with `mode`, which is a mode of queries or DML. With
+    /// NOWAIT, returns `false` on a conflict instead.
+    pub(crate) async fn wait_for_table(
+        &mut self,
+        (table, mode): (u32, Mode),
+        ask: &TableLockRequest,
+    ) -> SqlResult<bool> {
+        let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
+        let txn = self.begun().await?;
+        let wanted = WeakLockRequest { table, mode, held: fence.held(table) };
+        fence.wants(Some((table, mode)));
+        let waited = guarded(self, tables.wait(&txn, wanted, ask)).await;
+        fence.wants(None);
+        waited
+    }
+}

@@ -1,0 +1,121 @@
+//! Refuses DDL on a table that the same transaction still uses in a cursor, a deferred check or a deferred trigger.
+
+use catalog::{
+    CatalogSnapshot, Table,
+    error::{SqlError, SqlResult, SqlState},
+};
+use ddl::PendingDdl;
+use pg::ddl::{AlterAction, Ddl, Deferral};
+use table::{
+    constraint::{exclusion::ExclusionSearch, unique::has_duplicate},
+    write::Target,
+};
+
+use crate::session::{
+    Session,
+    host::evaluator::SessionEvaluator,
+    protocol::portal::{HoldState, Portal, Progress},
+};
+
+impl Session {
+    /// Fails with 55006 if a statement drops, truncates, rewrites, alters or indexes a table that the transaction's own
+    /// cursors or deferred checks still use.
+    pub(crate) async fn check_tables_not_in_use(
+        &mut self,
+        statement: Option<&Ddl>,
+        (before, after): (&CatalogSnapshot, &PendingDdl),
+        tag: &str,
+    ) -> SqlResult<()> {
+        let named = statement.map_or_else(Vec::new, |statement| named_tables(statement, before));
+        let storage = |catalog: &CatalogSnapshot, id: u32| catalog.by_id(id).map(|table| table.storage_id);
+        let is_changed = |id: u32| named.contains(&id) || storage(before, id) != storage(&after.catalog, id);
+        let (firings, mut checks, unique_values) = {
+            let mut deferred = self.open(false)?.deferred.lock();
+            (deferred.firing_tables(), deferred.foreign_key_tables(), deferred.unique_values(is_changed)?)
+        };
+        // Count a deferred uniqueness check as pending only if its value currently has a duplicate. PostgreSQL queues
+        // such a check only in that case.
+        for ((table, index), values) in unique_values {
+            let Some(table) = before.by_id(table) else { continue };
+            let Some(index) = table.indexes.iter().find(|known| known.id == index) else { continue };
+            let (reader, _) = self.reader().await?;
+            let reader = reader.at_fresh_snapshot();
+            if self.guard().run(has_duplicate(reader.txn(table.storage_id), table, index, values)).await? {
+                checks.insert(table.id);
+            }
+        }
+        let excluding = self.open(false)?.deferred.lock().exclusion_tables();
+        for id in excluding {
+            if let Some(table) = before.by_id(id).filter(|_| is_changed(id))
+                && Box::pin(self.has_exclusion_conflict(table)).await?
+            {
+                checks.insert(id);
+            }
+        }
+        let is_open = |name: &str, portal: &Portal| match portal.cursor {
+            Some(_) => portal.hold != HoldState::Done,
+            // A protocol-level portal uses its tables only if it is named, running and read-only. PostgreSQL would by
+            // now have closed the unnamed portal, and run a writing portal to completion.
+            None => !name.is_empty() && matches!(portal.progress, Progress::Running(_)) && !portal.plan.changes_rows(),
+        };
+        let cursors = self.portals.iter().filter_map(|(name, portal)| is_open(name, portal).then_some(portal));
+        let active = self.transaction.active_queries.iter().flat_map(|query| &query.tables);
+        let read = Vec::from_iter(cursors.flat_map(|cursor| &cursor.plan.tables).chain(active).map(|(id, _)| *id));
+        for table in read.iter().chain(&firings).chain(&checks).filter_map(|id| before.by_id(*id)) {
+            // Refuse the statement if it drops or rewrites the table. With deferred triggers pending, also refuse a
+            // change of columns, because the queued rows have the old ones.
+            let is_replaced = after.catalog.by_id(table.id).is_none_or(|now| {
+                now.storage_id != table.storage_id || firings.contains(&table.id) && now.columns != table.columns
+            });
+            if is_replaced || named.contains(&table.id) {
+                let reason = match read.contains(&table.id) {
+                    true => "is being used by active queries in this session",
+                    false => "has pending trigger events",
+                };
+                let command = tag.replace("TRUNCATE TABLE", "TRUNCATE");
+                let message = format!("cannot {command} \"{}\" because it {reason}", table.name);
+                return Err(SqlError::new(SqlState::OBJECT_IN_USE, message));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether two rows of a table violate one of its deferrable exclusion constraints.
+    async fn has_exclusion_conflict(&mut self, table: &Table) -> SqlResult<bool> {
+        gateway::thread::enter().await?;
+        let (target, reader) = (&Target::of(table), self.reader().await?.0.at_fresh_snapshot());
+        let (guard, evaluator) = (self.guard(), &SessionEvaluator::new(self));
+        for index in &target.indexes {
+            let search = ExclusionSearch { target, index, evaluator };
+            if index.exclusion().is_some_and(|deferral| deferral != Deferral::Never)
+                && guard.run(search.any_conflict(reader.txn(table.storage_id))).await?.is_some()
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Returns the ids of the tables that must not be in use (by a cursor or a deferred check) for this CREATE INDEX or
+/// ALTER TABLE. The list is empty for a rename. Dropping a foreign key adds the referenced table.
+fn named_tables(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<u32> {
+    use pg::ddl::AlterAction::{DropConstraint, Rename, RenameColumn, RenameConstraint, SetSchema};
+    let tables = match statement {
+        Ddl::CreateIndex(create) => catalog.relation(&create.table).map(|table| catalog.with_partitions(table.id)),
+        Ddl::AlterTable(alter) => match &alter.actions[..] {
+            [Rename(_) | RenameColumn { .. } | RenameConstraint { .. } | SetSchema(_)] => return Vec::new(),
+            actions if alter.only || !actions.iter().any(|action| action.recurses()) => {
+                catalog.relation(&alter.name).map(|table| vec![table])
+            }
+            _ => catalog.relation(&alter.name).map(|table| catalog.descendants(table.id)),
+        },
+        _ => return Vec::new(),
+    };
+    let tables = tables.unwrap_or_default();
+    let actions = if let Ddl::AlterTable(alter) = statement { &alter.actions[..] } else { &[] };
+    let is_dropped =
+        |key: &str| actions.iter().any(|action| matches!(action, DropConstraint { name, .. } if name == key));
+    let dropped = tables.iter().flat_map(|table| &table.foreign_keys).filter(|key| is_dropped(&key.name));
+    tables.iter().map(|table| table.id).chain(dropped.map(|key| key.parent)).collect()
+}

@@ -1,0 +1,91 @@
+//! Triggers that fire outside of a change of rows: those of TRUNCATE, and deferred constraint triggers.
+
+use std::sync::Arc;
+
+use catalog::{analyzer_catalog, error::SqlResult};
+use ddl::table::truncate;
+use executor::trigger::fire_for_statement;
+use gateway::thread;
+use pg::{AnalyzerCatalog, Event, Operation, Timing, Trigger, ddl::Truncate, oids::oid_of};
+use table::constraint::{self, EventKind, TriggerEvent};
+
+use crate::session::{Session, host::HostScope, protocol::portal::RunningStatement, utility::command::SchemaStatement};
+
+/// The AFTER ROW triggers of one table and operation, looked up once for many deferred events.
+pub(crate) struct DeferredTriggers {
+    event: (u32, Operation),
+    names: Arc<AnalyzerCatalog>,
+    triggers: Vec<Trigger>,
+}
+
+impl Session {
+    /// Runs TRUNCATE, and fires the tables' BEFORE and AFTER TRUNCATE triggers.
+    pub(crate) async fn truncate(
+        &mut self,
+        change: SchemaStatement<'_>,
+        said: &Truncate,
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
+        let with_triggers = |session: &Session| {
+            let catalog = session.snapshot();
+            let tables = truncate::tables(&catalog, said).map(|(tables, _)| tables).unwrap_or_default();
+            Vec::from_iter(tables.iter().map(|table| table.id).filter(|id| catalog.has_triggers(*id)))
+        };
+        if with_triggers(self).is_empty() {
+            return self.schema_change(change, single).await;
+        }
+        self.begin_change(change).await?;
+        let tables = with_triggers(self);
+        self.fire_truncate(&tables, Timing::BeforeStatement)?;
+        let done = self.schema_change(change, false).await?;
+        self.fire_truncate(&tables, Timing::AfterStatement)?;
+        if single {
+            self.commit().await?;
+        }
+        Ok(done)
+    }
+
+    fn fire_truncate(&mut self, tables: &[u32], timing: Timing) -> SqlResult<()> {
+        for id in tables {
+            let (catalog, is_replica) = (self.snapshot(), self.settings.actor().replica);
+            let Some(table) = catalog.by_id(*id) else { continue };
+            let names = analyzer_catalog::around(table, &catalog)?;
+            let triggers = names.triggers(
+                &Event { relation: oid_of(*id), operation: Operation::Truncate, updated: Vec::new() },
+                timing,
+            )?;
+            self.with_runtime(&names, HostScope::default(), |_, runtime| {
+                fire_for_statement(&triggers, is_replica, runtime)
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Calls a deferred trigger, unless it has been dropped.
+    pub(crate) async fn fire_deferred(
+        &mut self,
+        event: constraint::Event,
+        known: &mut Vec<DeferredTriggers>,
+    ) -> SqlResult<()> {
+        thread::enter().await?;
+        let catalog = self.snapshot();
+        let (EventKind::Trigger(TriggerEvent { operation, old, new, .. }), Some(table)) =
+            (event.kind, catalog.by_id(event.table))
+        else {
+            return Ok(());
+        };
+        let at = known.iter().take_while(|known| known.event != (table.id, operation)).count();
+        if at == known.len() {
+            let (names, updated) = (analyzer_catalog::around(table, &catalog)?, (0..table.columns.len()).collect());
+            let triggers =
+                names.triggers(&Event { relation: oid_of(table.id), operation, updated }, Timing::AfterRow)?;
+            known.push(DeferredTriggers { event: (table.id, operation), names, triggers });
+        }
+        let Some(trigger) = known[at].triggers.iter().find(|trigger| trigger.id() == event.constraint) else {
+            return Ok(());
+        };
+        self.with_runtime(&known[at].names, HostScope::default(), |_, runtime| {
+            Ok(trigger.call(old, new, &[None, None], runtime).map(drop)?)
+        })
+    }
+}

@@ -1,0 +1,910 @@
+//! Runs the commands that are neither queries nor DML: transaction control, SET and SHOW, DDL, PREPARE and EXECUTE.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use catalog::{
+    CatalogSnapshot,
+    access::{Class, Securable},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    planted::Planted,
+    table_locks::Mode,
+    types::{Datum, FormatSettings, PgType},
+};
+use ddl::{
+    PendingDdl,
+    access::{authorize, owner, policy, role},
+    comment,
+    constraint::{DdlTransaction, foreign_key},
+    database,
+    drop::Request,
+    locks,
+    object::{self, domain, sequence, stored_type::AlterStoredType},
+    partition,
+    replication::publication,
+    table::{alter_table, materialized, rewrite::LateLock, truncate},
+};
+use futures::FutureExt;
+use gateway::notification::Change;
+use pg::{access::AccessChange, ddl::Ddl, settings::SetStatement};
+use sqlparser::ast::{
+    DiscardObject, Ident, Set, Statement, TransactionAccessMode, TransactionIsolationLevel, TransactionMode,
+};
+use syntax::{
+    InnerStatement, PrepareStatement,
+    identifier::{folded, relation_name},
+    scalar::{Compiler, StatementInputs},
+};
+use table::write::Isolation;
+
+use crate::{
+    field::Field,
+    plan::PlanKind,
+    session::{
+        Session, TransactionStatus,
+        functions::is_transaction_mode,
+        host::evaluator::SessionEvaluator,
+        protocol::{
+            portal::{Portal, PreparedStatement, RunningStatement, Tag, no_statement},
+            step::{RowBatch, RowShape},
+        },
+        settings::{ROLE, SESSION_AUTHORIZATION, Settings, descriptions::short_description},
+        transaction::{State, retry::Checkpoint},
+    },
+};
+
+/// A statement that changes the schema.
+#[derive(Clone, Copy)]
+pub enum SchemaStatement<'a> {
+    /// DDL for tables, indexes or sequences, and the statement text to show for its table locks.
+    Ddl(&'a Ddl, &'a str),
+    /// DDL for views, types, functions and the like: the statement's text and its command tag.
+    Define(&'a str, &'static str),
+    Domain(&'a pg::domains::AlterDomain),
+    Role(&'a pg::RoleStatement),
+    Materialized(&'a materialized::Change<'a>),
+    Database(&'a pg::DatabaseStatement),
+    Access(&'a AccessChange),
+    Publication(&'a pg::ddl::PublicationStatement),
+    EventTrigger(&'a pg::ddl::EventTriggerStatement),
+    /// A statement about a subscription, with the ids of the local tables that its publications include, if it has
+    /// asked the publisher for them.
+    Subscription(&'a pg::ddl::SubscriptionStatement, Option<&'a [u32]>),
+    /// A DROP of entities that are already resolved and authorized.
+    Drop(&'a Request),
+}
+
+impl SchemaStatement<'_> {
+    /// Fails with 42501 unless the user may change what the statement names.
+    fn authorize(self, catalog: &CatalogSnapshot) -> SqlResult<()> {
+        use ddl::table::materialized::Change;
+        match self {
+            _ if catalog.is_superuser() => Ok(()),
+            Self::Ddl(statement, _) => authorize::statement(catalog, statement),
+            Self::Domain(alter) => {
+                Securable::object(domain::find(catalog, alter)?).map_or(Ok(()), |found| catalog.check_owner(&found))
+            }
+            Self::Materialized(Change::Open { name, .. } | Change::Close { name, .. }) => {
+                authorize::owner(catalog, Class::Table, name)
+            }
+            Self::Database(statement) => authorize::database(catalog, statement),
+            // These statements check privileges themselves, as they resolve each object.
+            Self::Define(..) | Self::Role(_) | Self::Access(_) | Self::Drop(_) => Ok(()),
+            Self::Publication(_) | Self::EventTrigger(_) | Self::Subscription(..) => Ok(()),
+        }
+    }
+}
+
+/// Maximum retries of a schema change after a conflict with another one.
+pub(crate) const MAX_DDL_RETRIES: u32 = 50;
+
+/// Updates what is derived from the objects that a DDL statement has changed since the catalog `before`.
+pub(crate) async fn settle(
+    gateway: &gateway::Gateway,
+    before: &CatalogSnapshot,
+    pending: &mut PendingDdl,
+) -> SqlResult<()> {
+    owner::settle(before, pending)?;
+    ddl::table::row_type::settle(before, pending)?;
+    foreign_key::settle(before, pending)?;
+    ddl::partition::partition_constraint::settle(gateway, before, pending).await?;
+    ddl::table::create_table::check_temporary_names(before, pending)?;
+    comment::settle(before, pending);
+    ddl::table::statistics::settle(before, pending)?;
+    publication::settle(before, pending)?;
+    let moves = ddl::table::statistics::storage_moves(before, pending);
+    table::statistics::column::copy(gateway.client(), &moves).await
+}
+
+impl Session {
+    /// Runs a command. `single` means that it is alone in its message and outside of a transaction. The futures of rare
+    /// or large commands are boxed, to keep this future small for BEGIN and COMMIT.
+    pub(crate) async fn command(&mut self, statement: &Arc<Statement>, single: bool) -> SqlResult<RunningStatement> {
+        if !single && matches!(**statement, Statement::Set(_)) {
+            // Open the implicit transaction, so that the SET is rolled back if a later statement fails.
+            self.open(false)?;
+        }
+        match &**statement {
+            Statement::StartTransaction { modes, .. } => self.begin(modes),
+            Statement::Commit { chain, .. } => self.end_block(true, *chain).await,
+            Statement::Rollback { chain, savepoint: None } => self.end_block(false, *chain).await,
+            Statement::Rollback { savepoint: Some(name), .. } => Box::pin(self.roll_back_to(&folded(name))).await,
+            Statement::Savepoint { name } => Box::pin(self.savepoint(folded(name))).await,
+            Statement::ReleaseSavepoint { name } => self.release(&folded(name)),
+            Statement::Set(Set::SetTransaction { snapshot: Some(identifier), .. }) => {
+                Box::pin(self.import_snapshot(identifier.to_string().trim_matches('\''))).await
+            }
+            Statement::Set(Set::SetTransaction { modes, session, .. }) => {
+                self.set_characteristics(modes, *session).map(|()| RunningStatement::done("SET"))
+            }
+            Statement::ShowVariable { variable } => self.show(variable),
+            Statement::Discard { object_type } => Box::pin(self.discard(object_type)).await,
+            Statement::Deallocate { name, .. } => self.deallocate(name),
+            Statement::NOTIFY { channel, payload } => {
+                self.open(false)?;
+                self.backend.pending.lock().notify(&folded(channel), payload.as_deref().unwrap_or_default())?;
+                Ok(RunningStatement::done("NOTIFY"))
+            }
+            Statement::LISTEN { channel } => self.listening("LISTEN", Change::Listen(folded(channel))),
+            Statement::UNLISTEN { channel } if channel.value == "*" && channel.quote_style.is_none() => {
+                self.listening("UNLISTEN", Change::UnlistenAll)
+            }
+            Statement::UNLISTEN { channel } => self.listening("UNLISTEN", Change::Unlisten(folded(channel))),
+            Statement::Close { cursor } => self.close_cursor(cursor),
+            other => Err(unsupported(other)),
+        }
+    }
+
+    fn begin(&mut self, modes: &[TransactionMode]) -> SqlResult<RunningStatement> {
+        if self.transaction.status() == TransactionStatus::InTransaction {
+            let message = "there is already a transaction in progress";
+            self.notices.push(SqlError::notice(Severity::Warning, SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        self.open(true)?.explicit = true;
+        self.set_modes(modes)?;
+        Ok(RunningStatement::done("BEGIN"))
+    }
+
+    /// Applies the modes of BEGIN or SET TRANSACTION. Fails with 25001 for a change of the isolation level after the
+    /// first query.
+    fn set_modes(&mut self, modes: &[TransactionMode]) -> SqlResult<()> {
+        for mode in modes {
+            match mode {
+                TransactionMode::AccessMode(access) => {
+                    self.set_read_only(*access == TransactionAccessMode::ReadOnly)?
+                }
+                TransactionMode::IsolationLevel(level) => self.set_isolation(Isolation::named(level_name(level))?)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn set_isolation(&mut self, isolation: Isolation) -> SqlResult<()> {
+        let open = self.open(false)?;
+        if open.txn.is_some() && open.isolation != isolation {
+            if !open.unread {
+                let message = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
+                return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+            }
+            if [open.isolation, isolation].contains(&Isolation::Serializable) {
+                return Err(SqlError::unsupported("changing to or from SERIALIZABLE after LOCK TABLE"));
+            }
+        }
+        open.isolation = isolation;
+        Ok(())
+    }
+
+    async fn end_block(&mut self, commit: bool, chain: bool) -> SqlResult<RunningStatement> {
+        let status = self.transaction.status();
+        if status == TransactionStatus::Idle {
+            if chain {
+                let message = format!(
+                    "{} AND CHAIN can only be used in transaction blocks",
+                    if commit { "COMMIT" } else { "ROLLBACK" }
+                );
+                return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            }
+            let message = "there is no transaction in progress";
+            self.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+        }
+        let commit = commit && status != TransactionStatus::Failed;
+        if commit {
+            self.hold_cursors().await?
+        } else {
+            self.end_portals()
+        }
+        self.end_transaction(commit, chain).await?;
+        Ok(RunningStatement::done(if commit { "COMMIT" } else { "ROLLBACK" }))
+    }
+
+    /// Commits or rolls back. With `chain`, starts a new transaction with the same modes.
+    pub(crate) async fn end_transaction(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
+        let (explicit, modes) = (self.in_block(), self.transaction.modes().filter(|_| chain));
+        if commit {
+            self.commit().await?;
+        } else {
+            self.rollback();
+            Box::pin(self.locks_released()).await;
+        }
+        if let Some(modes) = modes {
+            let open = self.open(explicit)?;
+            (open.isolation, open.read_only, open.deferrable) = (modes.isolation, modes.read_only, modes.deferrable);
+        }
+        Ok(())
+    }
+
+    fn reset_all(&mut self) {
+        self.schema_changes += 1;
+        self.before_setting();
+        if let Some(changed) = self.transaction.open().and_then(|open| open.settings.as_mut()) {
+            changed.committed.reset_all(&self.settings);
+        }
+        let changes = self.settings.reset_all();
+        self.changes.extend(changes);
+    }
+
+    /// Runs SET TRANSACTION, or with `of_session` SET SESSION CHARACTERISTICS.
+    fn set_characteristics(&mut self, modes: &[TransactionMode], of_session: bool) -> SqlResult<()> {
+        if of_session {
+            return modes.iter().try_for_each(|mode| {
+                let (name, value) = match mode {
+                    TransactionMode::AccessMode(TransactionAccessMode::ReadOnly) => {
+                        ("default_transaction_read_only", "on")
+                    }
+                    TransactionMode::AccessMode(_) => ("default_transaction_read_only", "off"),
+                    TransactionMode::IsolationLevel(level) => ("default_transaction_isolation", level_name(level)),
+                };
+                self.assign(name, Some(value), false)
+            });
+        }
+        if self.transaction.status() != TransactionStatus::Idle || self.is_in_function() || self.in_implicit_block() {
+            return self.set_modes(modes);
+        }
+        let message = "SET TRANSACTION can only be used in transaction blocks";
+        self.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+        Ok(())
+    }
+
+    /// Runs SET or RESET. `single` means that it is alone in its message and outside of a transaction.
+    pub(crate) fn set(&mut self, set: &SetStatement, single: bool) -> SqlResult<()> {
+        if !single {
+            // Open the implicit transaction, so that the change is rolled back if a later statement fails.
+            self.open(false)?;
+        }
+        if set.local && !self.admits_local(single)? {
+            return Ok(());
+        }
+        match (set.assignment.name.as_deref(), set.assignment.value.as_deref()) {
+            (Some(name), value) if is_transaction_mode(name) => {
+                let value =
+                    value.map_or_else(|| Settings::default().show(name).map(str::to_owned), |it| Ok(it.to_owned()))?;
+                let applies = self.in_block() || self.is_in_function() || self.in_implicit_block();
+                self.set_transaction_mode(name, &value, applies)
+            }
+            (Some(name), value) => self.assign(name, value, set.local),
+            (None, _) => {
+                self.reset_all();
+                Ok(())
+            }
+        }
+    }
+
+    /// Validates the value of a setting that is a mode of the transaction, such as `transaction_isolation`. With
+    /// `applies`, also changes the open transaction.
+    pub(crate) fn set_transaction_mode(&mut self, name: &str, value: &str, applies: bool) -> SqlResult<()> {
+        let mut checked = Settings::default();
+        checked.set(name, value)?;
+        match checked.spelling(name).as_str() {
+            _ if !applies => Ok(()),
+            "transaction_isolation" => self.set_isolation(Isolation::named(checked.show(name)?)?),
+            "transaction_read_only" => self.set_read_only(checked.is_on(name)),
+            _ => self.set_deferrable(checked.is_on(name)),
+        }
+    }
+
+    fn show(&mut self, variable: &[Ident]) -> SqlResult<RunningStatement> {
+        let name = show_name(variable);
+        let runs = self.node.planner_runs().to_string();
+        let rows: Vec<Vec<Datum>> = match name.to_lowercase().as_str() {
+            "all" => {
+                let description = |name: &str| short_description(name).map_or(Datum::Null, Datum::text);
+                let row = |(name, value): (&str, &str)| vec![Datum::text(name), Datum::text(value), description(name)];
+                self.seen_settings()?.all().map(row).collect()
+            }
+            "flaredb.planner_runs" => vec![vec![Datum::text(runs)]],
+            _ => vec![vec![Datum::text(self.seen_settings()?.show(name)?)]],
+        };
+        Ok(self.text_rows("SHOW", rows))
+    }
+
+    /// Returns the isolation level of the open transaction, or else of the next one.
+    pub(crate) fn isolation(&self) -> SqlResult<Isolation> {
+        match &self.transaction.state {
+            State::Open(open) => Ok(open.isolation),
+            _ => Ok(self.settings.typed.default_isolation),
+        }
+    }
+
+    /// Returns a completed statement with this command tag and these rows, whose columns are all of type text.
+    fn text_rows(&self, tag: &str, rows: Vec<Vec<Datum>>) -> RunningStatement {
+        let width = rows.first().map_or(1, Vec::len);
+        let types = vec![PgType::Text.plain(); width];
+        let shape = Arc::new(RowShape { types, settings: self.settings.format.clone() });
+        let mut running = RunningStatement::with_tag(Tag::Fixed(tag.to_owned()));
+        let count = rows.len();
+        let datums = rows.into_iter().flatten().collect();
+        running.ready = VecDeque::from([RowBatch::from_datums(Arc::clone(&shape), count, datums)]);
+        running.shape = shape;
+        running
+    }
+
+    /// Queues a LISTEN or UNLISTEN, which takes effect at COMMIT.
+    fn listening(&mut self, tag: &str, change: Change) -> SqlResult<RunningStatement> {
+        self.open(false)?;
+        self.backend.pending.lock().change(change);
+        Ok(RunningStatement::done(tag))
+    }
+
+    async fn discard(&mut self, object: &DiscardObject) -> SqlResult<RunningStatement> {
+        match object {
+            DiscardObject::ALL => {
+                self.check_top_level("DISCARD ALL")?;
+                [SESSION_AUTHORIZATION, ROLE].into_iter().try_for_each(|name| self.assign(name, None, false))?;
+                self.statements.clear();
+                self.portals.clear();
+                self.backend.sequences.forget();
+                self.backend.advisory.unlock_all().await;
+                self.gateway.channels().unlisten(self.backend.pid, None);
+                self.reset_all();
+                self.drop_temporary().await;
+                Ok(RunningStatement::done("DISCARD ALL"))
+            }
+            DiscardObject::PLANS => {
+                self.discard_plans();
+                Ok(RunningStatement::done("DISCARD PLANS"))
+            }
+            DiscardObject::SEQUENCES => {
+                self.backend.sequences.forget();
+                Ok(RunningStatement::done("DISCARD SEQUENCES"))
+            }
+            DiscardObject::TEMP => {
+                self.drop_temporary().await;
+                Ok(RunningStatement::done("DISCARD TEMP"))
+            }
+        }
+    }
+
+    fn deallocate(&mut self, name: &Ident) -> SqlResult<RunningStatement> {
+        if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("all") {
+            self.statements.clear();
+            return Ok(RunningStatement::done("DEALLOCATE ALL"));
+        }
+        let name = folded(name);
+        match self.statements.remove(&name) {
+            Some(_) => Ok(RunningStatement::done("DEALLOCATE")),
+            None => Err(no_statement(&name)),
+        }
+    }
+
+    /// Resolves an EXECUTE to its prepared statement and parameter values.
+    pub(crate) async fn executed(&mut self, statement: &Statement) -> SqlResult<(Arc<PreparedStatement>, Vec<Datum>)> {
+        let Statement::Execute { name: Some(name), parameters, .. } = statement else {
+            return Err(unsupported(statement));
+        };
+        let name = relation_name(name)?.name;
+        let prepared = self.statement(&name)?;
+        let types = &prepared.plan.param_types;
+        if parameters.len() != types.len() {
+            return Err(SqlError::syntax(format!("wrong number of parameters for prepared statement \"{name}\""))
+                .with_detail(format!("Expected {} parameters but got {}.", types.len(), parameters.len())));
+        }
+        let mut params = Vec::with_capacity(parameters.len());
+        let now_us = self.gateway.config().clock.wall_us() as i64;
+        for (argument, pg_type) in parameters.iter().zip(types) {
+            let scalar = Compiler::new(StatementInputs::default()).assigned(argument, pg_type.plain(), "parameter");
+            params.push(match scalar.map_err(|refusal| refusal.into_error("this argument of EXECUTE")) {
+                Ok(scalar) => scalar.eval(&syntax::scalar::Env {
+                    row: &[],
+                    params: &[],
+                    now_us,
+                    settings: &self.settings.format,
+                })?,
+                Err(error)
+                    if ![SqlState::FEATURE_NOT_SUPPORTED, SqlState::DATATYPE_MISMATCH].contains(&error.sqlstate) =>
+                {
+                    return Err(error);
+                }
+                Err(_) => self.planned_argument(argument, params.len() + 1, *pg_type).boxed().await?,
+            });
+        }
+        Ok((prepared, params))
+    }
+
+    /// Runs an SQL EXECUTE, which is the statement of the portal `outer`.
+    pub(crate) async fn execute_prepared(
+        &mut self,
+        statement: &Statement,
+        outer: &mut Portal,
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
+        let (prepared, params) = self.executed(statement).await?;
+        let runs = matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Empty);
+        if !runs {
+            return Err(SqlError::unsupported("EXECUTE of a statement that is no query or change"));
+        }
+        let (formats, is_paged, rule_rows) = (outer.formats.clone(), outer.is_paged, outer.rule_rows.clone());
+        let mut portal = Portal { formats, is_paged, rule_rows, ..Portal::new(prepared, params) };
+        let started = self.start(&mut portal, single).await;
+        outer.rule_rows = portal.rule_rows;
+        started
+    }
+
+    /// Runs PREPARE: plans the inner statement and stores it under its name.
+    pub(crate) fn prepare_named(&mut self, prepare: &PrepareStatement, text: &str) -> SqlResult<RunningStatement> {
+        let InnerStatement { sql, at, command } = &prepare.inner;
+        let catalog = self.snapshot();
+        let types = prepare.types.iter().map(|name| ddl::type_name::of_parameter(name, &catalog));
+        let prepared = self.prepare_command(sql.clone(), command.clone(), types.collect::<SqlResult<_>>()?);
+        // PostgreSQL shows the client's whole message as the text of a prepared statement.
+        let message = if self.is_in_function() { text.to_owned() } else { self.backend.current_query() };
+        let before = message.find(text).map_or(0, |start| message[..start].chars().count() as u32);
+        let prepared = prepared.map_err(|error| error.shifted(*at))?;
+        self.keep_statement(&prepare.name, PreparedStatement { sql_offset: before + *at, ..prepared }, Some(&message))?;
+        Ok(RunningStatement::done("PREPARE"))
+    }
+
+    /// Runs a schema change. `single` means that it is its own transaction: it is then committed here, and retried
+    /// after a conflict.
+    pub async fn schema_change(&mut self, statement: SchemaStatement<'_>, single: bool) -> SqlResult<RunningStatement> {
+        let (checkpoint, mut retries) = (self.checkpoint(), 0);
+        loop {
+            let result = match self.change_schema(statement, single).await {
+                Ok(tag) if single => self.commit().await.map(|()| tag),
+                other => other,
+            };
+            match result {
+                Ok(tag) => return Ok(RunningStatement::done(tag)),
+                Err(error) if single && self.may_retry(&error) && retries < MAX_DDL_RETRIES => {
+                    retries += 1;
+                    self.prepare_retry(&checkpoint).await?;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Rolls back a schema change that has had a conflict, and pauses so that this node can learn of the other change.
+    /// An immediate retry would conflict again.
+    pub(crate) async fn prepare_retry(&mut self, checkpoint: &Checkpoint) -> SqlResult<()> {
+        self.gateway.count_retry();
+        self.rewind(checkpoint);
+        let clock = Arc::clone(&self.gateway.config().clock);
+        let pause = async {
+            clock.sleep(std::time::Duration::from_millis(10)).await;
+            Ok(())
+        };
+        self.guard().run(pause).await
+    }
+
+    /// Takes the table locks that a schema change needs.
+    async fn lock_changed(&mut self, statement: &SchemaStatement<'_>) -> SqlResult<()> {
+        match statement {
+            SchemaStatement::Ddl(statement, sql) => self.lock_for(sql, |catalog| locks::of(statement, catalog)).await?,
+            SchemaStatement::Domain(alter) => {
+                self.lock_for("ALTER DOMAIN", |catalog| domain::locks(alter, catalog)).await?;
+            }
+            SchemaStatement::Materialized(change) => {
+                self.lock_for("a materialized view", |catalog| materialized::locks(change, catalog)).await?;
+            }
+            SchemaStatement::Access(AccessChange::Policy(statement)) => {
+                let table = |catalog: &CatalogSnapshot| {
+                    Vec::from_iter(policy::table(catalog, statement).map(|table| (table.id, Mode::AccessExclusive)))
+                };
+                self.lock_for("a policy", table).await?;
+            }
+            SchemaStatement::Publication(statement) => {
+                self.lock_for(statement.tag(), |catalog| publication::locks(statement, catalog)).await?;
+            }
+            SchemaStatement::Drop(request) => self.lock_for("DROP", |catalog| locks::of_drop(request, catalog)).await?,
+            SchemaStatement::Define(sql, tag) if tag.starts_with("DROP") => {
+                let tables = |catalog: &CatalogSnapshot| {
+                    Request::read(catalog, sql).map(|request| locks::of_drop(&request, catalog)).unwrap_or_default()
+                };
+                self.lock_for(sql, tables).await?;
+            }
+            SchemaStatement::Define(sql, tag) if !self.gateway.plant().has(Planted::TriggerWithoutLock) => {
+                self.lock_for(tag, |catalog| locks::of_definition(sql, catalog)).await?;
+            }
+            SchemaStatement::Define(..)
+            | SchemaStatement::Access(_)
+            | SchemaStatement::EventTrigger(_)
+            | SchemaStatement::Subscription(..)
+            | SchemaStatement::Role(_)
+            | SchemaStatement::Database(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Checks that the session may run a schema change, and takes its locks.
+    pub(crate) async fn begin_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
+        self.admit_change(statement).await?;
+        self.lock_changed(&statement).await
+    }
+
+    /// Authorizes a schema change outside of a transaction block, and takes its table locks. For an online table
+    /// rewrite, returns the ACCESS EXCLUSIVE lock without taking it; the rewrite takes it near its end.
+    async fn begin_online(&mut self, statement: SchemaStatement<'_>) -> SqlResult<Option<LateLock>> {
+        self.admit_change(statement).await?;
+        if let SchemaStatement::Ddl(ddl, sql) = statement {
+            let table =
+                |catalog: &_| Vec::from_iter(locks::online(ddl, catalog).map(|id| (id, Mode::ShareUpdateExclusive)));
+            self.lock_for("ALTER TABLE", table).await?;
+            if locks::online(ddl, &self.snapshot()).is_some() {
+                let (tables, fence) = (Arc::clone(&self.transaction.tables), Arc::clone(&self.transaction.fence));
+                return Ok(Some(LateLock { tables, fence, txn: self.begun().await?, ask: self.ask(sql) }));
+            }
+        }
+        self.lock_changed(&statement).await.map(|()| None)
+    }
+
+    /// Fails with 25006 in a read-only transaction, and with 42501 if the user lacks the privileges.
+    pub(crate) async fn admit_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
+        self.catalog.held().await?;
+        let command = match statement {
+            SchemaStatement::Ddl(ddl, _) => ddl.tag(),
+            SchemaStatement::Define(_, tag) => tag,
+            SchemaStatement::Publication(statement) => statement.tag(),
+            SchemaStatement::EventTrigger(statement) => statement.tag(),
+            SchemaStatement::Subscription(statement, _) => statement.tag(),
+            _ => "a schema change",
+        };
+        // As in PostgreSQL, ALTER SYSTEM is no write. So it can undo its own `default_transaction_read_only`.
+        let is_alter_system = matches!(
+            statement,
+            SchemaStatement::Role(pg::RoleStatement::SystemSetting { .. } | pg::RoleStatement::ResetSystemSettings)
+        );
+        if is_alter_system { self.check_current(command) } else { self.admit_write(command, false) }?;
+        statement.authorize(&self.snapshot())
+    }
+
+    pub(crate) async fn change_schema(
+        &mut self,
+        statement: SchemaStatement<'_>,
+        single: bool,
+    ) -> SqlResult<&'static str> {
+        // Only what the attempts themselves do can keep the statement from being repeated.
+        let (checkpoint, had_effect) = (self.checkpoint(), std::mem::take(&mut self.transaction.has_lasting_effect));
+        let mut attempts = 1;
+        let changed = loop {
+            match self.try_change_schema(statement, single).await.transpose() {
+                Some(changed) => break changed,
+                None if attempts < MAX_DDL_RETRIES && !self.transaction.has_lasting_effect => attempts += 1,
+                None => break Err(SqlError::serialization("Other sessions changed the same objects.")),
+            }
+            self.discard_notices(&checkpoint);
+        };
+        self.transaction.has_lasting_effect |= had_effect;
+        changed
+    }
+
+    /// Makes one attempt to run a schema change, and returns its command tag. Returns `None` if another transaction has
+    /// changed the same objects or privileges meanwhile; the caller must then retry.
+    async fn try_change_schema(
+        &mut self,
+        statement: SchemaStatement<'_>,
+        single: bool,
+    ) -> SqlResult<Option<&'static str>> {
+        gateway::thread::enter().await?;
+        let late_lock = match single {
+            true => self.begin_online(statement).await?,
+            false => self.begin_change(statement).await.map(|()| None)?,
+        };
+        let txn = self.open(false)?.txn.clone();
+        self.rebase();
+        let base = self.catalog.of(self.backend.database.id);
+        let keeps_snapshot = matches!(self.isolation()?, Isolation::RepeatableRead | Isolation::Serializable)
+            && !self.open(false)?.unread;
+        let (settings, locks_late) = (self.timed_settings(), late_lock.is_some());
+        let snapshot = txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken());
+        let transaction = DdlTransaction { snapshot, txn, late_lock, ..self.ddl_transaction(&settings, single) };
+        let open = self.open(false)?;
+        let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
+        let searched = self.searched(&pending.catalog, true);
+        Arc::make_mut(&mut pending.catalog).search(searched);
+        pending.facts = Arc::new(self.facts());
+        let before = Arc::clone(&pending.catalog);
+        statement.authorize(&before)?;
+        // Refuse ALTER TABLE up front if the table has deferred constraint checks pending. Otherwise a table rewrite
+        // could fail with the wrong error, on duplicates that a deferred constraint temporarily allows.
+        if let SchemaStatement::Ddl(ddl @ Ddl::AlterTable(_), _) = statement {
+            self.check_tables_not_in_use(Some(ddl), (&*before, &pending), "ALTER TABLE").boxed().await?;
+        }
+        let applied = self.apply(&mut pending, statement, transaction).boxed().await;
+        // A failed statement may already have registered a changed type, so restore the old type definitions.
+        let applied = applied.and_then(|tag| ddl::table::typed_table::check_types(&before, &pending).map(|()| tag));
+        let tag = applied.and_then(|tag| object::check_changed(&before, &pending).map(|()| tag)).inspect_err(|_| {
+            if !pending.changes.put_objects.is_empty() {
+                catalog::user_types::learn(&before);
+            }
+        })?;
+        settle(&self.gateway, &before, &mut pending).boxed().await?;
+        let features = ddl::cluster_version::gated_features(&before, &pending);
+        self.gateway.check_cluster_version(&features).boxed().await?;
+        ddl::table::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
+        let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
+        self.check_tables_not_in_use(ddl, (&*before, &pending), tag).boxed().await?;
+        if !self.lock_records(&pending, tag).boxed().await? {
+            return self.discard_changes(pending, &before).map(|()| None);
+        }
+        self.keep_changes(pending)?;
+        if let Some(Ddl::Truncate(truncate)) = ddl {
+            self.record_truncate(&before, truncate).boxed().await?;
+        }
+        if self.in_block() && self.open(false)?.txn.is_some() {
+            self.assign_xid().boxed().await?;
+        }
+        if locks_late {
+            // The ACCESS EXCLUSIVE lock was postponed to the end of an online table rewrite. Take it now, in case no
+            // rewrite was needed.
+            self.lock_changed(&statement).await?;
+        }
+        Ok(Some(tag))
+    }
+
+    /// Returns the context of a schema change that reads only committed rows, and evaluates expressions without the
+    /// session. `single` means that the statement is its own transaction.
+    pub(crate) fn ddl_transaction<'a>(&self, settings: &'a FormatSettings, single: bool) -> DdlTransaction<'a> {
+        DdlTransaction {
+            evaluator: settings,
+            single,
+            snapshot: None,
+            txn: None,
+            settings: settings.clone(),
+            lock_timeout: self.lock_timeout(),
+            guard: self.guard(),
+            backend: Arc::clone(&self.backend),
+            late_lock: None,
+            before_scan: &|_: u32| Ok(()),
+        }
+    }
+
+    /// Discards a statement's schema changes, and deletes the rows and index entries that it has bulk-loaded.
+    pub(crate) fn discard_changes(&mut self, mut pending: PendingDdl, before: &CatalogSnapshot) -> SqlResult<()> {
+        if let Some(earlier) = &self.open(false)?.pending {
+            pending.unpublished.retain(|id| !earlier.unpublished.contains(id));
+            pending.unpublished_indexes.retain(|id| !earlier.unpublished_indexes.contains(id));
+        }
+        if !pending.changes.put_objects.is_empty() {
+            catalog::user_types::learn(before);
+        }
+        self.gateway.collect(pending.unpublished);
+        self.gateway.collect_indexes(pending.unpublished_indexes);
+        Ok(())
+    }
+
+    /// Returns the session's format settings, with the transaction's start time as the current time.
+    pub fn timed_settings(&self) -> FormatSettings {
+        self.settings_at(self.now_us())
+    }
+
+    /// Makes a statement's schema changes the transaction's pending changes.
+    pub(crate) fn keep_changes(&mut self, mut pending: PendingDdl) -> SqlResult<()> {
+        self.schema_changes += 1;
+        catalog::user_types::learn(&pending.catalog);
+        let open = self.open(false)?;
+        open.pending.iter().for_each(|meanwhile| pending.keep_fills_of(meanwhile));
+        // An empty `pending` must still replace earlier schema changes, because this statement may have undone them.
+        if open.pending.is_some() || !pending.changes.is_empty() {
+            open.pending = Some(Arc::new(pending));
+        }
+        Ok(())
+    }
+
+    /// Runs a DDL statement, adding its changes to the uncommitted schema changes `pending`. Returns the command tag.
+    pub(crate) async fn apply(
+        &mut self,
+        pending: &mut PendingDdl,
+        statement: SchemaStatement<'_>,
+        transaction: DdlTransaction<'_>,
+    ) -> SqlResult<&'static str> {
+        let (gateway, facts) = (Arc::clone(&self.gateway), Arc::clone(&pending.facts));
+        let (tag, notices) = match statement {
+            SchemaStatement::Ddl(statement, _) => {
+                let mut earlier = Vec::new();
+                let applied = self.apply_ddl(transaction, pending, statement, &mut earlier).await;
+                self.notices.extend(earlier);
+                (statement.tag(), applied?)
+            }
+            SchemaStatement::Drop(request) => {
+                ("DROP", ddl::drop::run(&gateway, pending, request.clone(), &transaction).await?)
+            }
+            SchemaStatement::Define(sql, tag) if tag.starts_with("DROP") => {
+                let request = Request::read(&pending.catalog, sql)?;
+                (tag, ddl::drop::run(&gateway, pending, request, &transaction).await?)
+            }
+            SchemaStatement::Define(sql, tag @ "ALTER TYPE") if let Some(alter) = AlterStoredType::of(sql) => {
+                let before = Arc::clone(&pending.catalog);
+                self.define(pending, sql, tag).await?;
+                let evaluator = SessionEvaluator::new(self);
+                let before_scan = |table: u32| evaluator.before_scan(table);
+                let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
+                let place = partition::DdlScope { gateway: &gateway, transaction, facts: &facts };
+                return alter.follow(place, pending, &before).await.map(|()| tag);
+            }
+            SchemaStatement::Define(sql, tag @ "COMMENT")
+                if let Some((name, text)) = object::large_object_comment(sql) =>
+            {
+                return self.comment_on_large_object(&name, &text).await.map(|()| tag);
+            }
+            SchemaStatement::Define(sql, tag) => return self.define(pending, sql, tag).await.map(|()| tag),
+            SchemaStatement::Access(change) => return self.change_access(pending, change).await,
+            SchemaStatement::Publication(own) => (own.tag(), publication::run(&gateway, pending, own).await?),
+            SchemaStatement::EventTrigger(own) => return ddl::object::event_trigger::run(&gateway, pending, own).await,
+            SchemaStatement::Subscription(own, tables) => return self.change_subscription(pending, own, tables).await,
+            SchemaStatement::Role(statement) => self.change_roles(pending, statement).await?,
+            SchemaStatement::Database(statement) => {
+                let all = self.catalog.current();
+                ("DATABASE", database::run(&gateway, pending, statement, &all).await?)
+            }
+            SchemaStatement::Materialized(change) => {
+                ("MATERIALIZED VIEW", materialized::run(&gateway, pending, change, &facts).await?)
+            }
+            SchemaStatement::Domain(alter) => {
+                let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
+                let place = partition::DdlScope { gateway: &gateway, transaction, facts: &facts };
+                ("ALTER DOMAIN", Vec::from_iter(domain::alter(place, pending, alter).await?))
+            }
+        };
+        self.notices.extend(notices);
+        Ok(tag)
+    }
+
+    /// Runs a statement about roles, adding its changes to `pending`. Returns the command tag and the notices.
+    async fn change_roles(
+        &mut self,
+        pending: &mut PendingDdl,
+        statement: &pg::RoleStatement,
+    ) -> SqlResult<(&'static str, Vec<SqlError>)> {
+        let hashes_by_md5 = self.settings.show("password_encryption")? == "md5";
+        let (gateway, settings) =
+            (Arc::clone(&self.gateway), role::RoleSettings { format: &self.settings.format, hashes_by_md5 });
+        let done = role::run(gateway.client(), pending, statement, settings, crate::session::settings::needs_superuser)
+            .await?;
+        if let pg::RoleStatement::Drop { roles, .. } = statement {
+            self.check_roles_without_large_objects(roles).await?;
+        }
+        Ok(done)
+    }
+
+    /// Runs DDL for views, types, functions and the like, adding its catalog changes to `pending`.
+    async fn define(&mut self, pending: &mut PendingDdl, sql: &str, tag: &str) -> SqlResult<()> {
+        let schema = self.temporary_schema();
+        let temporary = pg::objects::temporary_relation(sql, &schema).map_err(|error| SqlError::located(error, sql))?;
+        let all: Vec<String> = pending.catalog.searched().schemas().map(str::to_owned).collect();
+        // Triggers and rules are created in the schema of their table.
+        let makes = tag.starts_with("CREATE") && !matches!(tag, "CREATE TRIGGER" | "CREATE RULE");
+        let mut schemas = match temporary.is_some() || !makes || pending.catalog.searched().begins_with_temporary {
+            true => all.clone(),
+            false => pending.catalog.searched().path.to_vec(),
+        };
+        // Include the temporary schema for CREATE FUNCTION, because the function's body may refer to temporary tables.
+        let has_body = matches!(tag, "CREATE FUNCTION" | "CREATE PROCEDURE") && !schemas.is_empty();
+        if makes
+            && ((has_body && all.contains(&schema)) || catalog::snapshot::directory::words(sql).contains("pg_temp"))
+            && !schemas.contains(&schema)
+        {
+            schemas.push(schema.clone());
+        }
+        let check_bodies = self.settings.show("check_function_bodies").is_ok_and(|value| value == "on");
+        if matches!(tag.split_once(' '), Some((_, "FUNCTION" | "PROCEDURE" | "ROUTINE"))) {
+            self.check_routine_settings(sql, check_bodies && makes)?;
+        }
+        let schemas = pending.catalog.searched().with_builtins(schemas);
+        let facts = pg::SessionSnapshot { schemas, check_bodies, ..self.facts() };
+        let sql = temporary.as_deref().unwrap_or(sql);
+        let mut defined = object::define(&self.gateway, pending, sql, &facts).await;
+        let unknown = matches!(&defined, Err(error) if error.sqlstate == SqlState::UNDEFINED_TABLE);
+        // A view over temporary tables becomes temporary too.
+        if unknown
+            && self.has_temporary
+            && temporary.is_none()
+            && let Some((sql, notice)) = pg::objects::view_of_temporary(sql, &schema)?
+            && let Ok(notices) =
+                object::define(&self.gateway, pending, &sql, &pg::SessionSnapshot { schemas: all, ..facts }).await
+        {
+            let notice = SqlError::notice(Severity::Notice, SqlState::SUCCESS, notice);
+            defined = Ok(std::iter::once(notice).chain(notices).collect());
+        }
+        self.notices.extend(defined?);
+        self.has_temporary |= pending.changes.put_objects.iter().any(|object| object.schema == schema);
+        Ok(())
+    }
+
+    /// Runs DDL for tables, indexes or sequences. Returns the notices, except for those that it adds to `earlier`,
+    /// which the client gets even if the statement fails.
+    async fn apply_ddl(
+        &mut self,
+        transaction: DdlTransaction<'_>,
+        pending: &mut PendingDdl,
+        statement: &Ddl,
+        earlier: &mut Vec<SqlError>,
+    ) -> SqlResult<Vec<SqlError>> {
+        let schema = match statement {
+            Ddl::CreateTable(create) => Some(pending.catalog.creation_schema(&create.name, create.temporary)?),
+            Ddl::CreateSequence(create) => Some(pending.catalog.creation_schema(&create.name, create.temporary)?),
+            _ => None,
+        };
+        if schema.is_some_and(|schema| schema == self.temporary_schema()) {
+            self.check_unrestricted("create temporary table")?;
+            self.has_temporary = true;
+        }
+        let (gateway, facts) = (&Arc::clone(&self.gateway), Arc::clone(&pending.facts));
+        let counters = Arc::clone(&self.transaction.cumulative.counters);
+        let evaluator = match statement {
+            Ddl::CreateIndex(create) if let Ok(table) = pending.catalog.relation(&create.table) => {
+                SessionEvaluator::for_indexes(self, table)
+            }
+            _ => SessionEvaluator::new(self),
+        };
+        let before_scan = |table: u32| evaluator.before_scan(table);
+        let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
+        let place = partition::DdlScope { gateway, transaction, facts: &facts };
+        match statement {
+            Ddl::CreateTable(create) => Box::pin(partition::create(place, pending, create, earlier)).await,
+            Ddl::CreateSequence(create) => sequence::create(gateway, pending, create).await.map(Vec::from_iter),
+            Ddl::AlterSequence(alter) => sequence::alter(gateway, pending, alter).await.map(Vec::from_iter),
+            Ddl::CreateIndex(create) => {
+                Box::pin(ddl::partition::partition_index::create(place, pending, create)).await.map(Vec::from_iter)
+            }
+            Ddl::AlterTable(alter) => Box::pin(alter_table::run(place, pending, alter)).await,
+            Ddl::Truncate(statement) => {
+                let before = Arc::clone(&pending.catalog);
+                let notices = truncate::truncate(gateway, pending, statement).await?;
+                for table in &pending.changes.put {
+                    if before.by_id(table.id).is_some_and(|old| old.storage_id != table.storage_id) {
+                        counters.truncated(catalog::oids::of(table.id));
+                    }
+                }
+                Ok(notices)
+            }
+            Ddl::RebuildKeys(name) => Box::pin(ddl::table::rewrite::rebuild_keys(gateway, pending, name, transaction))
+                .await
+                .map(|()| Vec::new()),
+        }
+    }
+}
+
+/// Returns an isolation level's name as the settings spell it.
+fn level_name(level: &TransactionIsolationLevel) -> &'static str {
+    match level {
+        TransactionIsolationLevel::ReadUncommitted => "read uncommitted",
+        TransactionIsolationLevel::ReadCommitted => "read committed",
+        TransactionIsolationLevel::RepeatableRead | TransactionIsolationLevel::Snapshot => "repeatable read",
+        TransactionIsolationLevel::Serializable => "serializable",
+    }
+}
+
+/// Returns the result columns of a SHOW statement; `None` for any other statement.
+pub(crate) fn command_fields(statement: &Statement, settings: &Settings) -> Option<Arc<[Field]>> {
+    match statement {
+        Statement::ShowVariable { variable } => {
+            let name = show_name(variable);
+            if name.eq_ignore_ascii_case("all") {
+                return Some(Arc::new(
+                    ["name", "setting", "description"].map(|name| Field::computed(name, PgType::Text)),
+                ));
+            }
+            Some(Arc::new([Field::computed(settings.spelling(name), PgType::Text)]))
+        }
+        _ => None,
+    }
+}
+
+/// Returns the name of the setting that a SHOW statement asks for.
+fn show_name(variable: &[Ident]) -> &str {
+    variable.first().map_or("", |name| name.value.as_str())
+}
+
+/// Returns error 0A000 for a statement that is not implemented.
+fn unsupported(statement: &Statement) -> SqlError {
+    SqlError::unsupported(syntax::parse::shown(statement))
+}

@@ -1,0 +1,102 @@
+//! Runs the copy of a database ([`ddl::database::database_copy`]) in a session's transaction, for CREATE DATABASE and for
+//! the restore of one database.
+
+use std::sync::Arc;
+
+use crate::session::node::SqlNode;
+use catalog::{
+    CatalogSnapshot,
+    error::{SqlError, SqlResult, SqlState},
+    journal,
+    role::POSTGRES,
+    store,
+    types::text::MAX_NAME_BYTES,
+};
+use ddl::database::database_copy::{self, RecordSource, Records, SourceDatabase, SourceKind};
+use futures::{FutureExt, TryStreamExt, future::BoxFuture};
+use gateway::Gateway;
+use pg::DatabaseStatement;
+use proto::KeyRange;
+
+use super::command::SchemaStatement;
+use crate::session::{LocalSession, Session};
+
+/// Reads the catalog of all databases from a backup.
+async fn catalog_in(backup: &mut dyn RecordSource) -> SqlResult<CatalogSnapshot> {
+    let range = KeyRange::new(store::rows_of(store::DESCRIPTORS).start, store::rows_of(store::STATISTICS).start);
+    let records: Records = backup.read(vec![range]).try_concat().await?;
+    journal::catalog_of(records.iter().map(|(key, value)| (&key[..], &value[..])))
+}
+
+impl Session {
+    /// Copies `original` into the database `name`, which the open transaction has created, and commits. Returns the
+    /// names of the roles that had to be created.
+    pub(crate) async fn copy_database(
+        &mut self,
+        name: &str,
+        original: SourceDatabase<'_>,
+        records: &mut dyn RecordSource,
+    ) -> SqlResult<Vec<String>> {
+        let (gateway, backend, guard) = (Arc::clone(&self.gateway), Arc::clone(&self.backend), self.guard());
+        let (new, txn) = (self.snapshot().database(name)?, self.txn().await?);
+        let pending = self.open(false)?.pending.as_mut().map(Arc::make_mut);
+        let pending = pending.ok_or_else(|| SqlError::internal("the database of a copy was not created"))?;
+        let copy = database_copy::copy((&*gateway, &*backend, &txn), pending, (original, records), &new);
+        let created_roles = guard.run(copy.boxed()).await?;
+        self.commit().await?;
+        Ok(created_roles)
+    }
+
+    async fn restore_database(
+        &mut self,
+        mut backup: Box<dyn RecordSource>,
+        database: String,
+        name: String,
+    ) -> SqlResult<Vec<String>> {
+        if name.is_empty() || name.len() > MAX_NAME_BYTES || name.contains('\0') {
+            let message = format!("the name of a database must have 1 to {MAX_NAME_BYTES} bytes, and no zero byte");
+            return Err(SqlError::new(SqlState::INVALID_NAME, message));
+        }
+        let all = catalog_in(&mut *backup).await?;
+        let database = all.database(&database).map_err(|error| {
+            let known = Vec::from_iter(all.databases().map(|known| known.name)).join(", ");
+            let message = format!("the backup has no database \"{database}\"");
+            error.with_message(message).with_detail(format!("Its databases are: {known}."))
+        })?;
+        self.catalog.held().await?;
+        self.begin_statement("flaredb restore")?;
+        self.open(false)?;
+        let create = DatabaseStatement::Create {
+            name: name.clone(),
+            owner: None,
+            template: Some("template0".to_owned()),
+            encoding: None,
+            locale: Default::default(),
+            is_template: false,
+            connection_limit: None,
+        };
+        self.change_schema(SchemaStatement::Database(&create), true).boxed().await?;
+        let original = SourceDatabase { all: &all, database: &database, kind: SourceKind::Backup };
+        self.copy_database(&name, original, &mut *backup).boxed().await
+    }
+}
+
+impl SqlNode {
+    /// Restores one `database` of a backup as the new database `name`, in one transaction. Returns the names of the
+    /// roles that it needs and that had to be created.
+    ///
+    /// Fails with 3D000 if the backup has no such database, and with 42P04 if the name is taken.
+    pub fn restore_database(
+        self: &Arc<Self>,
+        backup: Box<dyn RecordSource>,
+        database: String,
+        name: String,
+    ) -> BoxFuture<'_, SqlResult<Vec<String>>> {
+        Box::pin(async move {
+            let mut session = LocalSession::new(self.administrator(POSTGRES)?);
+            let outcome = session.call(move |session| session.restore_database(backup, database, name).boxed()).await;
+            session.close().await;
+            outcome
+        })
+    }
+}

@@ -1,0 +1,83 @@
+//! The dry run of a schema change: it runs on a copy of the catalog in which all tables are empty, and is then
+//! discarded. That yields the new definitions, and every error that does not depend on rows.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, TableDescriptor,
+    annotation::{AnnotationKind, WHOLE},
+    changes::CatalogChanges,
+    error::{SqlError, SqlResult},
+};
+use ddl::{PendingDdl, object, table::typed_table};
+use futures::FutureExt;
+
+use super::command::{SchemaStatement, settle};
+use crate::session::Session;
+
+/// The outcome of a dry run.
+#[derive(Default)]
+pub(crate) struct DryRun {
+    /// The statement's changes. Each table has its present storage id and persistence, although its rows may not fit
+    /// the descriptor.
+    pub changes: CatalogChanges,
+    /// The statement's notices.
+    pub notices: Vec<SqlError>,
+}
+
+impl DryRun {
+    /// Returns `catalog` with the statement's changes.
+    pub fn applied_to(&self, catalog: &CatalogSnapshot) -> CatalogSnapshot {
+        let mut changed = self.changes.applied_to(catalog);
+        changed.private = true;
+        changed
+    }
+}
+
+/// Returns the definition `new` with the storage of `stored`. As in PostgreSQL, UNLOGGED is a property of the storage.
+fn with_storage_of(new: &TableDescriptor, stored: &TableDescriptor) -> Arc<TableDescriptor> {
+    let mut table = TableDescriptor { storage_id: stored.storage_id, ..new.clone() };
+    let unlogged = stored.annotation(AnnotationKind::Unlogged, WHOLE).map(str::to_owned);
+    table.annotate(AnnotationKind::Unlogged, WHOLE, unlogged);
+    Arc::new(table)
+}
+
+impl Session {
+    /// Makes the dry run of a statement, without taking locks. Fails as the statement would on empty tables.
+    pub(crate) async fn dry_run(&mut self, statement: SchemaStatement<'_>) -> SqlResult<DryRun> {
+        gateway::thread::enter().await?;
+        self.admit_change(statement).await?;
+        self.rebase();
+        let (actual, empty) = (self.snapshot(), self.gateway.new_ids(1).await?);
+        let mut emptied = actual.seen_from(self.searched(&actual, true));
+        for table in actual.tables() {
+            emptied.put(Arc::new(TableDescriptor { storage_id: empty, ..TableDescriptor::clone(table) }));
+        }
+        let mut pending = PendingDdl::new(&emptied);
+        pending.facts = Arc::new(self.facts());
+        let earlier = self.notices.len();
+        let applied = self.apply_and_settle(&mut pending, statement).await;
+        let mut changes = pending.changes.clone();
+        self.discard_changes(pending, &actual)?;
+        catalog::user_types::learn(&actual);
+        if let Err(error) = applied {
+            self.order_notices(earlier);
+            return Err(error);
+        }
+        for table in &mut changes.put {
+            if let Some(stored) = actual.by_id(table.id) {
+                *table = with_storage_of(table, stored);
+            }
+        }
+        Ok(DryRun { changes, notices: self.notices.split_off(earlier.min(self.notices.len())) })
+    }
+
+    async fn apply_and_settle(&mut self, pending: &mut PendingDdl, statement: SchemaStatement<'_>) -> SqlResult<()> {
+        let (before, settings) = (Arc::clone(&pending.catalog), self.timed_settings());
+        let transaction = self.ddl_transaction(&settings, true);
+        self.apply(pending, statement, transaction).boxed().await?;
+        typed_table::check_types(&before, pending)?;
+        object::check_changed(&before, pending)?;
+        settle(&self.gateway, &before, pending).boxed().await
+    }
+}

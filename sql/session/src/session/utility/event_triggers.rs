@@ -1,0 +1,280 @@
+//! Fires event triggers around DDL commands (PostgreSQL manual, 40.1).
+//!
+//! ```text
+//!   ddl_command_start ──► the command, with table_rewrite ──► sql_drop ──► ddl_command_end
+//! ```
+//!
+//! All of that is one transaction. A command with CONCURRENTLY has its own transactions, so its first and last events
+//! have theirs too.
+
+use catalog::{
+    Address, analyzer_catalog,
+    error::{SqlError, SqlResult, SqlState},
+    oids,
+    types::Datum,
+};
+use ddl::{
+    command_report::{DroppedObjects, ExecutedCommand},
+    drop::Request,
+    object::event_trigger,
+};
+use gateway::thread;
+use pg::{
+    ObjectKind, ParsedStatement, Rows,
+    access::AccessStatement,
+    ddl::{CreateIndex, Ddl, DdlCommand, DdlEvent, Utility},
+};
+use syntax::split_points;
+
+use super::{
+    command::{MAX_DDL_RETRIES, SchemaStatement},
+    table_rewrite::RewriteEvents,
+};
+use crate::{
+    plan::PlanKind,
+    session::{
+        Session,
+        host::HostScope,
+        protocol::portal::{Portal, RunningStatement},
+        settings::log_settings::LogClass,
+    },
+};
+
+/// What the event triggers of one running DDL command can ask about it.
+#[derive(Default)]
+pub(crate) struct CommandFrame {
+    tag: &'static str,
+    /// The event whose triggers are running; `None` while the command itself runs.
+    pub event: Option<DdlEvent>,
+    /// The command once it has run. For CREATE SCHEMA, the statements within it follow.
+    executed: Vec<ExecutedCommand>,
+    dropped: Option<DroppedObjects>,
+    /// The command's events `table_rewrite`.
+    pub rewrites: RewriteEvents,
+}
+
+/// Returns the error for a function that is called outside of `place` (39P03).
+fn misplaced(function: &str, place: &str) -> SqlError {
+    SqlError::new(SqlState("39P03"), format!("{function}() can only be called in {place} event trigger function"))
+}
+
+/// Parses a statement; `None` if it fires no event triggers.
+fn ddl_command(sql: &str) -> Option<(ParsedStatement, DdlCommand)> {
+    let (mut statements, has_split) = match pg::parse(sql) {
+        Ok(statements) => (statements, false),
+        Err(_) => (pg::parse(&split_points::without_clause(sql)?).ok()?, true),
+    };
+    let parsed = statements.pop()?;
+    let command = DdlCommand::of(&parsed)?;
+    // Like CONCURRENTLY, CREATE TABLE … SPLIT commits by itself.
+    Some((parsed, DdlCommand { is_concurrent: command.is_concurrent || has_split, ..command }))
+}
+
+impl Session {
+    /// Returns false if the portal's statement is sure to fire no event trigger.
+    pub(crate) fn may_fire_event_triggers(&mut self, portal: &Portal) -> bool {
+        let is_ddl = match portal.plan.kind {
+            PlanKind::Define(_) | PlanKind::CreateAs(_) => true,
+            _ => {
+                portal.prepared.utility.as_ref().is_some_and(|statement| matches!(statement.log_class(), LogClass::Ddl))
+            }
+        };
+        if is_ddl {
+            self.rebase();
+        }
+        is_ddl && (!self.catalog.holds() || self.snapshot().of_kind(ObjectKind::EventTrigger).next().is_some())
+    }
+
+    /// Runs a statement with the event triggers that it fires. `single` means that it is its own transaction: it is
+    /// then committed here, and retried after a conflict.
+    pub(crate) async fn run_with_event_triggers(
+        &mut self,
+        portal: &mut Portal,
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
+        thread::enter().await?;
+        self.catalog.held().await?;
+        let Some((parsed, command)) = ddl_command(&portal.prepared.sql) else {
+            return self.run_command(portal, single).await;
+        };
+        let frames = &self.transaction.routines.ddl_commands;
+        if frames.last().is_some_and(|frame| frame.tag == "CREATE SCHEMA" && frame.event.is_none()) {
+            let (done, executed) = self.run_and_record(portal, (&parsed, &command), false).await?;
+            self.command_frame()?.executed.push(executed);
+            return Ok(done);
+        }
+        let (depth, checkpoint, mut retries) = (frames.len(), self.checkpoint(), 0);
+        loop {
+            self.transaction.routines.ddl_commands.push(CommandFrame { tag: command.tag, ..CommandFrame::default() });
+            let result = self.run_between_events(portal, (&parsed, &command), single).await;
+            self.transaction.routines.ddl_commands.truncate(depth);
+            match result {
+                Err(error)
+                    if single && !command.is_concurrent && self.may_retry(&error) && retries < MAX_DDL_RETRIES =>
+                {
+                    retries += 1;
+                    self.prepare_retry(&checkpoint).await?;
+                }
+                other => return other,
+            }
+        }
+    }
+
+    async fn run_between_events(
+        &mut self,
+        portal: &mut Portal,
+        (parsed, command): (&ParsedStatement, &DdlCommand),
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
+        let (tag, is_apart) = (command.tag, single && command.is_concurrent);
+        self.admit_write(tag, false)?;
+        self.fire_event(DdlEvent::CommandStart).await?;
+        if is_apart {
+            Box::pin(self.check_concurrent_command(parsed, tag)).await?;
+            self.commit().await?;
+        }
+        let is_watched =
+            |session: &Session, event: DdlEvent| !event_trigger::functions(&session.snapshot(), event, tag).is_empty();
+        if is_watched(self, DdlEvent::TableRewrite) {
+            Box::pin(self.begin_rewrites(parsed)).await?;
+        }
+        let named = match is_watched(self, DdlEvent::SqlDrop) {
+            true => Some(self.objects_to_drop(parsed, command).await?),
+            false => None,
+        };
+        let (done, executed) = self.run_and_record(portal, (parsed, command), is_apart).await?;
+        self.fire_remaining_rewrites()?;
+        let frame = self.command_frame()?;
+        frame.dropped = named.map(|named| executed.dropped(named)).filter(|dropped| !dropped.is_empty());
+        frame.executed.insert(0, executed);
+        if frame.dropped.is_some() {
+            self.fire_event(DdlEvent::SqlDrop).await?;
+        }
+        self.fire_event(DdlEvent::CommandEnd).await?;
+        if single {
+            self.commit().await?;
+        }
+        Ok(done)
+    }
+
+    /// Runs the command itself, and keeps the catalogs before and after it.
+    async fn run_and_record(
+        &mut self,
+        portal: &mut Portal,
+        (parsed, command): (&ParsedStatement, &DdlCommand),
+        single: bool,
+    ) -> SqlResult<(RunningStatement, ExecutedCommand)> {
+        let (before, earlier) = (self.snapshot(), self.notices.len());
+        let done = self.run_command(portal, single).await;
+        self.drop_repeated_notices(earlier);
+        self.order_notices(earlier);
+        let (done, mut written) = (done?, Vec::new());
+        if single {
+            // The command has committed, so its tables are no longer among the transaction's changes.
+            written.extend(self.snapshot().tables().map(|table| table.id));
+        }
+        if let Some(pending) = &self.open(false)?.pending {
+            written.extend(pending.changes.put.iter().map(|table| table.id));
+            written.extend(pending.changes.put_sequences.iter().map(|sequence| sequence.id));
+            written.extend(pending.changes.put_objects.iter().map(|object| object.id));
+        }
+        written.sort_unstable();
+        let (command, replaces) = (command.clone(), parsed.replaces());
+        Ok((done, ExecutedCommand { command, replaces, before, after: self.snapshot(), written }))
+    }
+
+    /// Returns the objects that DROP or DROP OWNED names, after locking their tables. The command reports any error.
+    async fn objects_to_drop(&mut self, parsed: &ParsedStatement, command: &DdlCommand) -> SqlResult<Vec<Address>> {
+        if let Ok(Some(AccessStatement::DropOwned { roles, cascade })) = AccessStatement::of(parsed) {
+            return Ok(self.owned_objects(&roles, cascade).map(|request| request.named).unwrap_or_default());
+        }
+        if parsed.dropping().is_none() || !command.dropped_parts.is_empty() {
+            return Ok(Vec::new());
+        }
+        if !command.is_concurrent {
+            self.begin_change(SchemaStatement::Define(parsed.text(), command.tag)).await?;
+        }
+        Ok(Request::read(&self.snapshot(), parsed.text()).map(|request| request.named).unwrap_or_default())
+    }
+
+    /// Checks a command with CONCURRENTLY before the writes of its start triggers are committed, so that a refusal
+    /// undoes them. Like PostgreSQL, fails with 0A000 if DROP INDEX would have to commit any.
+    async fn check_concurrent_command(&mut self, parsed: &ParsedStatement, tag: &'static str) -> SqlResult<()> {
+        let has_xid = self.backend.xid() != 0;
+        let open = self.open(false)?;
+        let has_written = |txn: &kv::Txn| txn.write_count() > 0 || txn.lock_place() != kv::LockPlace::default();
+        if !has_xid && open.pending.is_none() && !open.txn.as_ref().is_some_and(has_written) {
+            return Ok(());
+        }
+        if parsed.dropping().is_some() {
+            let dry_run = self.dry_run(SchemaStatement::Define(parsed.text(), tag)).await?;
+            if dry_run.changes.put.iter().all(|table| table.is_temporary()) {
+                return Ok(());
+            }
+            let message = "DROP INDEX CONCURRENTLY must be first action in transaction";
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        let Ok(Some(Utility::Ddl(ddl))) = Utility::of(parsed, &self.backend.database.name) else { return Ok(()) };
+        let ddl = match *ddl {
+            // A concurrent build publishes its index at once. On a partitioned table it is refused before that.
+            Ddl::CreateIndex(create) => {
+                let catalog = self.snapshot();
+                let concurrently = catalog.relation(&create.table).is_ok_and(|own| own.family.partitioned_by.is_some());
+                Ddl::CreateIndex(CreateIndex { concurrently, ..create })
+            }
+            detach @ Ddl::AlterTable(_) => detach,
+            _ => return Ok(()),
+        };
+        self.dry_run(SchemaStatement::Ddl(&ddl, parsed.text())).await.map(drop)
+    }
+
+    pub(crate) fn command_frame(&mut self) -> SqlResult<&mut CommandFrame> {
+        self.transaction.routines.ddl_commands.last_mut().ok_or_else(|| SqlError::internal("no DDL command runs"))
+    }
+
+    /// Calls the triggers of an event of the innermost running command.
+    async fn fire_event(&mut self, event: DdlEvent) -> SqlResult<()> {
+        thread::enter().await?;
+        self.call_triggers(event)
+    }
+
+    /// Like [`Self::fire_event`], for a caller that runs on the session's thread.
+    pub(crate) fn call_triggers(&mut self, event: DdlEvent) -> SqlResult<()> {
+        let frame = self.command_frame()?;
+        frame.event = Some(event);
+        let (tag, catalog) = (frame.tag, self.snapshot());
+        for id in event_trigger::functions(&catalog, event, tag) {
+            let (names, function) = (analyzer_catalog::about(id, &catalog)?, oids::view(id));
+            self.with_runtime(&names, HostScope::default(), |_, runtime| {
+                Ok(runtime.call_event_trigger(function, event, tag)?)
+            })?;
+        }
+        self.command_frame()?.event = None;
+        Ok(())
+    }
+
+    /// Returns the command whose event triggers are running, if the event is `wanted`.
+    fn firing_command(&self, wanted: Option<DdlEvent>) -> Option<&CommandFrame> {
+        let frame = self.transaction.routines.ddl_commands.last()?;
+        frame.event.filter(|event| wanted.is_none_or(|wanted| wanted == *event)).map(|_| frame)
+    }
+
+    /// Implements `pg_event_trigger_ddl_commands`, which is called `name`.
+    pub(crate) fn executed_commands(&self, name: &str) -> SqlResult<Rows> {
+        let (frame, now) = (self.firing_command(None).ok_or_else(|| misplaced(name, "an"))?, self.snapshot());
+        Ok(frame.executed.iter().map(|command| command.rows(&now)).collect::<SqlResult<Vec<_>>>()?.concat())
+    }
+
+    /// Implements `pg_event_trigger_dropped_objects`, which is called `name`.
+    pub(crate) fn dropped_objects(&self, name: &str) -> SqlResult<Rows> {
+        let dropped = self.firing_command(Some(DdlEvent::SqlDrop)).and_then(|frame| frame.dropped.as_ref());
+        dropped.ok_or_else(|| misplaced(name, "a sql_drop"))?.rows()
+    }
+
+    /// Implements `pg_event_trigger_table_rewrite_oid` and `pg_event_trigger_table_rewrite_reason`.
+    pub(crate) fn table_rewrite(&self, name: &str) -> SqlResult<Datum> {
+        let frame = self.firing_command(Some(DdlEvent::TableRewrite));
+        let (table, reasons) = frame.ok_or_else(|| misplaced(name, "a table_rewrite"))?.rewrites.current;
+        Ok(if name.ends_with("oid") { Datum::Oid(table) } else { Datum::Int4(reasons) })
+    }
+}

@@ -1,0 +1,268 @@
+//! CREATE, ALTER and DROP SUBSCRIPTION: first what they ask of the publisher, then their local transaction.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, ObjectDescriptor,
+    access::denied,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    object::properties::Subscription,
+    oids,
+    subscription::origin_name,
+    types::Datum,
+};
+use ddl::{PendingDdl, replication::subscription::changed};
+use futures::future::BoxFuture;
+use pg::ddl::{SubscriptionAction, SubscriptionStatement};
+use proto::{version::Feature, wire::SignalRequest};
+use replication::{
+    Lsn,
+    subscription::{
+        origin::{self, Origin},
+        publisher::Publisher,
+        state::{self, Report, TablePhase},
+    },
+};
+
+use super::command::SchemaStatement;
+use crate::session::{Session, protocol::portal::RunningStatement, utility::UtilityStatement};
+
+/// How often DROP SUBSCRIPTION tries to take the origin, which a starting worker may get first.
+const TAKEOVER_ATTEMPTS: u32 = 20;
+/// The `pg_proc.oid` of `pg_stat_reset_subscription_stats`.
+const RESET_STATISTICS: u32 = 6232;
+
+impl UtilityStatement for SubscriptionStatement {
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(session.subscription_statement(self, single))
+    }
+}
+
+fn notice(severity: Severity, message: impl Into<String>) -> SqlError {
+    SqlError::notice(
+        severity,
+        if severity == Severity::Warning { SqlState::WARNING } else { SqlState::SUCCESS },
+        message,
+    )
+}
+
+/// Returns the ids of the local tables that have the names of published ones. Fails with 42P01 or 42809.
+fn local_tables(catalog: &CatalogSnapshot, names: &[(String, String)]) -> SqlResult<Vec<u32>> {
+    let id = |(schema, name): &(String, String)| {
+        catalog.securable_schema(schema)?;
+        catalog.securable_relation(&(Some(schema.clone()), name.clone()))?;
+        replication::subscription::local_table(catalog, schema, name).map(|table| table.id)
+    };
+    names.iter().map(id).collect()
+}
+
+impl Session {
+    async fn subscription_statement(
+        &mut self,
+        statement: &SubscriptionStatement,
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
+        self.admit_change(SchemaStatement::Subscription(statement, None)).await?;
+        let creates_slot = matches!(&statement.action, SubscriptionAction::Create { options, .. } if options.create_slot != Some(false));
+        if creates_slot {
+            self.check_top_level("CREATE SUBSCRIPTION ... WITH (create_slot = true)")?;
+        }
+        self.rebase();
+        let object = match (changed(&self.snapshot(), statement), &statement.action) {
+            (Err(error), SubscriptionAction::Drop { if_exists: true })
+                if error.sqlstate == SqlState::UNDEFINED_OBJECT =>
+            {
+                self.notices.push(notice(Severity::Notice, format!("{}, skipping", error.message)));
+                return Ok(RunningStatement::done(statement.tag()));
+            }
+            (object, _) => object?,
+        };
+        self.gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
+        let own = object.subscription().cloned().unwrap_or_default();
+        self.check_subscription(statement, (object.id, &own)).await?;
+        if let (SubscriptionAction::Drop { .. }, Some(slot)) = (&statement.action, &own.slot_name) {
+            return self.drop_with_slot(statement, (object.id, &own, slot), single).await;
+        }
+        if statement.fetches_tables().is_some() {
+            return self.change_with_tables(statement, &own, (creates_slot, single)).await;
+        }
+        let done = self.schema_change(SchemaStatement::Subscription(statement, None), single).await?;
+        if matches!(statement.action, SubscriptionAction::Create { .. }) {
+            let message = "tables were not subscribed, you will have to run ALTER SUBSCRIPTION ... REFRESH PUBLICATION \
+                           to subscribe the tables";
+            self.notices.push(notice(Severity::Warning, message));
+        }
+        Ok(done)
+    }
+
+    /// Makes the checks of a statement that the catalog alone cannot make. `own` is the subscription afterwards.
+    async fn check_subscription(
+        &mut self,
+        statement: &SubscriptionStatement,
+        (id, own): (u32, &Subscription),
+    ) -> SqlResult<()> {
+        match &statement.action {
+            SubscriptionAction::Create { .. } | SubscriptionAction::SetConnection(_) => {
+                self.node.publishers().into_iter().try_for_each(|connector| connector.check(&own.connection))
+            }
+            SubscriptionAction::Refresh(_) => self.check_top_level("ALTER SUBSCRIPTION ... REFRESH"),
+            SubscriptionAction::ChangePublications(..) if statement.fetches_tables().is_some() => {
+                self.check_top_level("ALTER SUBSCRIPTION with refresh")
+            }
+            SubscriptionAction::Drop { .. } if own.slot_name.is_some() => self.check_top_level("DROP SUBSCRIPTION"),
+            SubscriptionAction::Skip(_) if !self.snapshot().is_superuser() => {
+                Err(denied("must be superuser to skip transaction"))
+            }
+            SubscriptionAction::Skip(Some(_)) => {
+                let client = self.gateway.client().clone();
+                let Some(origin) = origin::find(&client.begin().await?, &origin_name(id)).await? else { return Ok(()) };
+                let (skipped, applied) = (Lsn(own.skip_lsn), Lsn(origin.newest_progress(&client).await?.remote_lsn));
+                let message = format!("skip WAL location (LSN {skipped}) must be greater than origin LSN {applied}");
+                if skipped < applied { Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)) } else { Ok(()) }
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn connect_publisher(&mut self, name: &str, own: &Subscription) -> SqlResult<Publisher> {
+        let (connector, guard) = (self.node.publishers().cloned(), self.guard());
+        guard.run(Publisher::connect(connector.as_deref(), &own.connection, name)).await
+    }
+
+    /// Runs a statement that asks the publisher for its tables, and that may create the subscription's slot.
+    async fn change_with_tables(
+        &mut self,
+        statement: &SubscriptionStatement,
+        own: &Subscription,
+        (creates_slot, single): (bool, bool),
+    ) -> SqlResult<RunningStatement> {
+        let (mut publisher, guard) = (self.connect_publisher(&statement.name, own).await?, self.guard());
+        let missing = guard.run(publisher.missing_publications(&own.publications)).await?;
+        if !missing.is_empty() && !matches!(statement.action, SubscriptionAction::Refresh(_)) {
+            let (noun, verb) = if missing.len() == 1 { ("publication", "does") } else { ("publications", "do") };
+            let message = format!("{noun} \"{}\" {verb} not exist on the publisher", missing.join("\", \""));
+            self.notices.push(SqlError::notice(Severity::Warning, SqlState::UNDEFINED_OBJECT, message));
+        }
+        let names = guard.run(publisher.tables(&own.publications)).await?;
+        let tables = local_tables(&self.snapshot(), &names)?;
+        let slot = own.slot_name.as_deref().filter(|_| creates_slot);
+        if let Some(slot) = slot {
+            guard.run(publisher.create_slot(slot)).await?;
+            self.notices.push(notice(Severity::Notice, format!("created replication slot \"{slot}\" on publisher")));
+        }
+        let done = self.schema_change(SchemaStatement::Subscription(statement, Some(&tables)), single).await;
+        if let (Err(error), Some(slot)) = (&done, slot)
+            && error.sqlstate != SqlState::STATEMENT_COMPLETION_UNKNOWN
+            && let Err(error) = guard.run(publisher.drop_slot(slot)).await
+        {
+            let message = format!("replication slot \"{slot}\" is left on the publisher: {}", error.message);
+            self.notices.push(notice(Severity::Warning, message));
+        }
+        done
+    }
+
+    /// Runs DROP SUBSCRIPTION with its slot. The session holds the origin meanwhile, so that no worker uses the slot.
+    async fn drop_with_slot(
+        &mut self,
+        statement: &SubscriptionStatement,
+        (id, own, slot): (u32, &Subscription, &str),
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
+        let mut publisher = self.connect_publisher(&statement.name, own).await.map_err(|error| {
+            let cause = error.message.trim_start_matches("could not connect to the publisher: ");
+            let message =
+                format!("could not connect to publisher when attempting to drop replication slot \"{slot}\": {cause}");
+            error.with_message(message).with_hint(
+                "Use ALTER SUBSCRIPTION ... DISABLE to disable the subscription, and then use ALTER SUBSCRIPTION ... \
+                 SET (slot_name = NONE) to disassociate it from the slot.",
+            )
+        })?;
+        let (client, holder, guard) = (self.gateway.client().clone(), self.holder(), self.guard());
+        let origin = origin::find(&client.begin().await?, &origin_name(id)).await?;
+        let dropped = async {
+            if let Some(origin) = &origin {
+                take_from_worker(origin, &client, holder).await?;
+            }
+            publisher.drop_slot(slot).await
+        };
+        let done = match guard.run(Box::pin(dropped)).await {
+            Ok(()) => {
+                self.notices
+                    .push(notice(Severity::Notice, format!("dropped replication slot \"{slot}\" on publisher")));
+                self.schema_change(SchemaStatement::Subscription(statement, None), single).await
+            }
+            Err(error) => Err(error),
+        };
+        if let Some(origin) = &origin
+            && let Err(error) = origin.release(&client, holder).await
+        {
+            tracing::debug!(%error, "the origin of a subscription was not released");
+        }
+        done
+    }
+
+    /// Adds a statement's change of the catalog to `pending`, and writes the subscription's other state in the open
+    /// transaction. `tables` has the ids of the tables that the subscription is to have. Returns the command tag.
+    pub(crate) async fn change_subscription(
+        &mut self,
+        pending: &mut PendingDdl,
+        statement: &SubscriptionStatement,
+        tables: Option<&[u32]>,
+    ) -> SqlResult<&'static str> {
+        let mut object: ObjectDescriptor = changed(&pending.catalog, statement)?;
+        let txn = self.txn().await?;
+        if matches!(statement.action, SubscriptionAction::Drop { .. }) {
+            origin::remove(&txn, &origin_name(object.id)).await?;
+            state::remove(&txn, object.id).await?;
+            pending.drop_object(object.id);
+            return Ok(statement.tag());
+        }
+        if matches!(statement.action, SubscriptionAction::Create { .. }) {
+            object.id = self.gateway.new_ids(1).await?;
+            origin::create(&txn, &origin_name(object.id)).await?;
+            state::create(&txn, object.id).await?;
+        }
+        if let Some((tables, copies)) = tables.zip(statement.fetches_tables()) {
+            state::set_tables(&txn, object.id, tables, if copies { TablePhase::Waiting } else { TablePhase::Ready })
+                .await?;
+        }
+        pending.put_object(Arc::new(object));
+        Ok(statement.tag())
+    }
+
+    /// Implements `pg_stat_reset_subscription_stats`, for which NULL means all subscriptions.
+    pub(crate) async fn reset_subscription_statistics(&mut self, oid: Option<&Datum>) -> SqlResult<()> {
+        self.check_execute(RESET_STATISTICS)?;
+        let oid = oid.and_then(Datum::as_i64);
+        if oid == Some(0) {
+            return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid subscription OID 0"));
+        }
+        let mut ids = Vec::from_iter(self.catalog.current().subscriptions().map(|(object, _)| object.id));
+        ids.retain(|id| oid.is_none_or(|oid| oid == i64::from(oids::view(*id))));
+        let (client, reset_us) = (self.gateway.client().clone(), self.gateway.now_us());
+        for id in ids {
+            let reset = |report: &mut Report| {
+                (report.apply_errors, report.copy_errors, report.missing_rows, report.reset_us) = (0, 0, 0, reset_us);
+            };
+            state::update_report(&client, id, reset).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Ends the session that holds an origin, and makes `holder` hold it.
+async fn take_from_worker(origin: &Origin, client: &kv::Client, holder: origin::Holder) -> SqlResult<()> {
+    let mut attempts_left = TAKEOVER_ATTEMPTS;
+    loop {
+        let former = origin.newest_progress(client).await?.holder;
+        if let Some(former) = former.filter(|former| *former != holder)
+            && former.is_alive(client).await?
+        {
+            client.signal(SignalRequest { pid: former.pid, terminate: true, ..SignalRequest::default() }).await?;
+        }
+        match origin.change(client, former, |progress| progress.holder = Some(holder)).await {
+            Err(error) if error.sqlstate == SqlState::OBJECT_IN_USE && attempts_left > 0 => attempts_left -= 1,
+            taken => return taken.map(drop),
+        }
+    }
+}

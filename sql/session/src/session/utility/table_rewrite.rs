@@ -1,0 +1,242 @@
+//! Fires the event `table_rewrite` (PostgreSQL manual, 40.1).
+//!
+//! PostgreSQL first changes the catalog for a whole ALTER TABLE, and then fires the event and rewrites the rows, table
+//! by table. FlareDB changes definitions and rows together. So a [dry run](super::dry_run) supplies the new
+//! definitions, which the system tables show while a trigger runs:
+//!
+//! ```text
+//!   dry run ──► event of the first table ──► the command, with the event of each further table before it reads that
+//! ```
+//!
+//! The events of tables whose rows the command has not read follow its end.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
+
+use catalog::{
+    CatalogSnapshot, TableDescriptor,
+    changes::CatalogChanges,
+    error::{SqlError, SqlResult},
+    oids,
+    table_locks::Mode,
+};
+use ddl::{
+    PendingDdl,
+    object::stored_type::AlterStoredType,
+    table::{alter_table, rewrite_reason},
+};
+use executor::plan_cache::CachedQuery;
+use parking_lot::Mutex;
+use pg::{
+    ParsedStatement,
+    ddl::{Ddl, DdlEvent, Utility},
+};
+use planner::plan::{NodeKind, Plan, Scan, ScanColumn};
+
+use super::{command::SchemaStatement, dry_run::DryRun};
+use crate::session::Session;
+
+/// The oid of a table that is rewritten, and the reasons.
+type TableRewrite = (u32, i32);
+
+/// The events `table_rewrite` of one command.
+#[derive(Default)]
+pub(crate) struct RewriteEvents {
+    /// The event that has fired last.
+    pub current: TableRewrite,
+    /// The events that are still to fire.
+    queue: VecDeque<TableRewrite>,
+    /// The command's dry run. It has no changes once the command has run.
+    dry_run: DryRun,
+    /// Whether the command has started to change rows.
+    is_under_way: bool,
+    /// The catalog that a trigger has used last, and the same catalog with the changes of the dry run.
+    catalogs: Mutex<Option<[Arc<CatalogSnapshot>; 2]>>,
+}
+
+/// Returns true if a scan's result may depend on whether its table has the present definition or the definition `new`.
+fn depends_on_definition(scan: &Scan, new: &TableDescriptor) -> bool {
+    let old = &scan.table;
+    let is_read = |at: usize| scan.columns.iter().any(|(_, column)| *column == ScanColumn::Column(at));
+    let is_kept = |at: usize| {
+        let column = &old.columns[at];
+        new.columns.iter().any(|own| own.id == column.id && own.column_type == column.column_type)
+    };
+    let has_new_column = new.visible().any(|(_, column)| old.columns.iter().all(|own| own.id != column.id));
+    old.visible().any(|(at, _)| is_read(at) && !is_kept(at))
+        || (has_new_column && old.visible().all(|(at, _)| is_read(at)))
+}
+
+/// Returns the ids of the tables that a query may write, also by the actions of foreign keys.
+fn written_tables(query: &CachedQuery) -> BTreeSet<u32> {
+    let targets = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);
+    let (mut next, mut written) = (Vec::from_iter(targets.map(|(id, _)| *id)), BTreeSet::new());
+    while let Some(id) = next.pop() {
+        if let Some(table) = query.catalog().by_id(id).filter(|_| written.insert(id)) {
+            next.extend(table.family.referrers.iter().chain(&table.family.children).copied());
+        }
+    }
+    written
+}
+
+/// Returns true if `new` has no schema change beyond those of `old`, an earlier state of the same transaction.
+fn has_same_changes(old: &CatalogChanges, new: &CatalogChanges) -> bool {
+    fn are_same<T>(old: &[Arc<T>], new: &[Arc<T>]) -> bool {
+        old.iter().map(Arc::as_ptr).eq(new.iter().map(Arc::as_ptr))
+    }
+    let [old_protections, new_protections] =
+        [old, new].map(|changes| changes.protections.values().map(|change| &change.after));
+    are_same(&old.put, &new.put)
+        && are_same(&old.dropped, &new.dropped)
+        && are_same(&old.put_sequences, &new.put_sequences)
+        && are_same(&old.put_objects, &new.put_objects)
+        && are_same(old.roles.as_slice(), new.roles.as_slice())
+        && (&old.dropped_sequences, &old.dropped_objects) == (&new.dropped_sequences, &new.dropped_objects)
+        && old_protections.eq(new_protections)
+}
+
+impl Session {
+    /// Finds the tables that a command rewrites, and fires the event of the first one. Before that, fails with any
+    /// error of the command that does not depend on rows.
+    pub(crate) async fn begin_rewrites(&mut self, parsed: &ParsedStatement) -> SqlResult<()> {
+        let found = match AlterStoredType::of(parsed.text()) {
+            Some(alter) => self.rewrites_of_type(&alter, parsed.text()).await?,
+            None => self.rewrites_of_table(parsed).await?,
+        };
+        let Some((queue, dry_run)) = found else { return Ok(()) };
+        dry_run.notices.iter().for_each(|notice| self.backend.notice(notice.clone()));
+        self.command_frame()?.rewrites = RewriteEvents { queue, dry_run, ..RewriteEvents::default() };
+        self.fire_rewrites(1)?;
+        self.command_frame()?.rewrites.is_under_way = true;
+        Ok(())
+    }
+
+    /// Returns the events and the dry run of an ALTER TABLE; `None` if the statement rewrites no table.
+    async fn rewrites_of_table(
+        &mut self,
+        parsed: &ParsedStatement,
+    ) -> SqlResult<Option<(VecDeque<TableRewrite>, DryRun)>> {
+        let Ok(Some(Utility::Ddl(ddl))) = Utility::of(parsed, &self.backend.database.name) else { return Ok(None) };
+        let Ddl::AlterTable(alter) = &*ddl else { return Ok(None) };
+        let statement = SchemaStatement::Ddl(&ddl, parsed.text());
+        self.begin_change(statement).await?;
+        let catalog = self.snapshot();
+        let Some(table) = alter_table::table(&catalog, alter) else { return Ok(None) };
+        let zone = &self.settings.format.time_zone;
+        let rewrites = rewrite_reason::of(&catalog, (table, alter.only), &alter.actions, &self.facts(), zone);
+        if rewrites.is_empty() {
+            return Ok(None);
+        }
+        self.check_tables_not_in_use(Some(&*ddl), (&*catalog, &PendingDdl::new(&catalog)), "ALTER TABLE").await?;
+        Ok(Some((rewrites.into(), self.dry_run(statement).await?)))
+    }
+
+    /// Like [`Self::rewrites_of_table`], for the typed tables that follow an ALTER TYPE.
+    async fn rewrites_of_type(
+        &mut self,
+        alter: &AlterStoredType,
+        sql: &str,
+    ) -> SqlResult<Option<(VecDeque<TableRewrite>, DryRun)>> {
+        let statement = SchemaStatement::Define(sql, "ALTER TYPE");
+        self.begin_change(statement).await?;
+        if !alter.alters_typed_tables(&self.snapshot()) {
+            return Ok(None);
+        }
+        let dry_run = self.dry_run(statement).await?;
+        let (catalog, facts, zone) = (self.snapshot(), self.facts(), &self.settings.format.time_zone);
+        let (mut tables, actions) = alter.typed_table_changes([&*catalog, &dry_run.applied_to(&catalog)])?;
+        tables.sort_by_key(|table| table.id);
+        let rewrites =
+            tables.iter().flat_map(|table| rewrite_reason::of(&catalog, (table, false), &actions, &facts, zone));
+        let rewrites = VecDeque::from_iter(rewrites);
+        Ok((!rewrites.is_empty()).then_some((rewrites, dry_run)))
+    }
+
+    /// Fires the next `count` events of the innermost command, as far as it has any.
+    fn fire_rewrites(&mut self, count: usize) -> SqlResult<()> {
+        for _ in 0..count {
+            let rewrites = &mut self.command_frame()?.rewrites;
+            let Some(next) = rewrites.queue.pop_front() else { break };
+            rewrites.current = next;
+            self.call_triggers(DdlEvent::TableRewrite)?;
+        }
+        Ok(())
+    }
+
+    /// Fires the running command's events up to that of the table with this id. Fails with 0A000 if a trigger changes
+    /// the schema, because the command works on its own copy of the catalog and would overwrite that change.
+    pub(crate) fn fire_rewrites_before_scan(&mut self, table: u32) -> SqlResult<()> {
+        let frame = self.transaction.routines.ddl_commands.last().filter(|frame| frame.event.is_none());
+        let position = frame.and_then(|frame| frame.rewrites.queue.iter().position(|(oid, _)| *oid == oids::of(table)));
+        let Some(position) = position else { return Ok(()) };
+        let before = self.open(false)?.pending.clone();
+        self.fire_rewrites(position + 1)?;
+        let (after, none) = (self.open(false)?.pending.clone(), CatalogChanges::default());
+        let [old, new] = [&before, &after].map(|pending| pending.as_ref().map_or(&none, |pending| &pending.changes));
+        match has_same_changes(old, new) {
+            true => Ok(()),
+            false => Err(SqlError::unsupported("a schema change by a table_rewrite trigger between two tables")),
+        }
+    }
+
+    /// Fires the events that are left after the command has run.
+    pub(crate) fn fire_remaining_rewrites(&mut self) -> SqlResult<()> {
+        let rewrites = &mut self.command_frame()?.rewrites;
+        *rewrites = RewriteEvents { queue: std::mem::take(&mut rewrites.queue), ..RewriteEvents::default() };
+        self.fire_rewrites(usize::MAX)
+    }
+
+    /// Removes those of the command's notices that its dry run has already sent. The first `earlier` are not its own.
+    pub(crate) fn drop_repeated_notices(&mut self, earlier: usize) {
+        let Some(frame) = self.transaction.routines.ddl_commands.last() else { return };
+        for sent in &frame.rewrites.dry_run.notices {
+            if let Some(at) = self.notices.iter().skip(earlier).position(|notice| notice == sent) {
+                self.notices.remove(earlier + at);
+            }
+        }
+    }
+
+    /// Returns the events of each command whose `table_rewrite` triggers are running, outermost first.
+    fn firing_rewrites(&self) -> impl Iterator<Item = &RewriteEvents> {
+        let frames = self.transaction.routines.ddl_commands.iter();
+        frames.filter(|frame| frame.event == Some(DdlEvent::TableRewrite)).map(|frame| &frame.rewrites)
+    }
+
+    /// Returns the catalog that system tables and built-in functions describe. That is the session's `catalog`, except
+    /// that a `table_rewrite` trigger sees the new definitions of its command.
+    pub(crate) fn described_catalog(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
+        self.firing_rewrites().fold(catalog, |catalog, rewrites| {
+            let mut known = rewrites.catalogs.lock();
+            known.take_if(|[base, _]| !Arc::ptr_eq(base, &catalog));
+            let derive = || [Arc::clone(&catalog), Arc::new(rewrites.dry_run.applied_to(&catalog))];
+            Arc::clone(&known.get_or_insert_with(derive)[1])
+        })
+    }
+
+    /// Fails with 0A000 if a query of a `table_rewrite` trigger reads columns that the command changes, or writes a
+    /// table that the command may already have copied.
+    pub(crate) fn check_use_during_rewrite(&self, query: &CachedQuery, plan: &Plan) -> SqlResult<()> {
+        for rewrites in self.firing_rewrites() {
+            let altered = |id: u32| rewrites.dry_run.changes.put.iter().find(|table| table.id == id);
+            let refusal = |what: &str, table: &TableDescriptor| {
+                Err(SqlError::unsupported(format!("{what} \"{}\" in its table_rewrite trigger", table.name)))
+            };
+            for node in plan.nodes() {
+                if let NodeKind::Scan(scan) = &*node.kind
+                    && let Some(new) = altered(scan.table.id)
+                    && depends_on_definition(scan, new)
+                {
+                    return refusal("reading the changed columns of", new);
+                }
+            }
+            if rewrites.is_under_way
+                && let Some(table) = written_tables(query).into_iter().find_map(altered)
+            {
+                return refusal("writing", table);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,139 @@
+//! Cleans up temporary tables: for ON COMMIT and DISCARD TEMP, when their session ends, and when its node has died.
+
+use std::sync::Arc;
+
+use crate::session::node::SqlNode;
+use catalog::{
+    Address, Table,
+    descriptor::TEMPORARY,
+    error::{SqlError, SqlResult, SqlState},
+    name::RelationName,
+    oids,
+    relationships::OnCommit,
+    role::POSTGRES_OID,
+};
+use ddl::drop::Request;
+use gateway::Gateway;
+use pg::ddl::{Ddl, TableTarget, Truncate};
+use proto::wire::StoreState;
+
+use super::command::SchemaStatement;
+use crate::session::Session;
+
+impl Session {
+    /// Empties and drops tables as their ON COMMIT says, in the transaction that is about to commit. No trigger fires.
+    pub(crate) async fn run_commit_actions(&mut self) -> SqlResult<()> {
+        let (catalog, schema) = (self.snapshot(), self.temporary_schema());
+        let tables = |action| {
+            Vec::from_iter(catalog.tables().filter(|table| table.family.on_commit == action && table.schema == schema))
+        };
+        let (mut emptied, dropped) = (tables(OnCommit::DeleteRows), tables(OnCommit::Drop));
+        emptied.retain(|table| table.family.partitioned_by.is_none());
+        let open = self.open(false)?;
+        // ON COMMIT actions must also run in a read-only transaction, which may write temporary tables. Clearing
+        // `read_only` is safe, because no more statements follow.
+        open.read_only = false;
+        let is_written = |table: &&Table| {
+            open.txn.as_ref().is_some_and(|txn| txn.may_have_written(&table.rows()))
+                || open.pending.as_ref().is_some_and(|pending| pending.unpublished.contains(&table.storage_id))
+        };
+        if !emptied.iter().any(is_written) {
+            emptied.clear();
+        }
+        if !dropped.is_empty() {
+            let (request, notices) = (cascading(dropped.iter().map(|table| table.address())), self.notices.len());
+            self.change_schema(SchemaStatement::Drop(&request), false).await?;
+            self.notices.truncate(notices);
+        }
+        let now = self.snapshot();
+        let left = Vec::from_iter(emptied.iter().filter_map(|table| now.by_id(table.id)));
+        for table in &left {
+            let mut children = table.family.referrers.iter().filter_map(|id| now.by_id(*id));
+            if let Some(child) = children.find(|child| child.family.on_commit != OnCommit::DeleteRows) {
+                let (child, parent, message) =
+                    (&child.name, &table.name, "unsupported ON COMMIT and foreign key combination");
+                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_detail(format!(
+                    "Table \"{child}\" references \"{parent}\", but they do not have the same ON COMMIT setting."
+                )));
+            }
+        }
+        let tables = Vec::from_iter(
+            left.iter().map(|table| TableTarget { name: RelationName::qualified(&schema, &table.name), only: true }),
+        );
+        if tables.is_empty() {
+            return Ok(());
+        }
+        let statement = Ddl::Truncate(Truncate { tables, restart_identity: false, cascade: false });
+        // Truncate as the superuser, because the tables may belong to different roles that the session has acted as.
+        let depth = self.enter_frame(&[], Some(POSTGRES_OID))?;
+        let changed = self.change_schema(SchemaStatement::Ddl(&statement, "ON COMMIT DELETE ROWS"), false).await;
+        self.leave_frames(depth);
+        changed.map(drop)
+    }
+
+    /// Drops all objects in the session's temporary schema.
+    pub(crate) async fn drop_temporary(&mut self) {
+        if self.has_temporary {
+            // In a transaction block `has_temporary` stays set, because a ROLLBACK would bring the tables back.
+            self.has_temporary = self.in_block();
+            self.empty_schema(&self.temporary_schema()).await;
+        }
+    }
+
+    async fn empty_schema(&mut self, schema: &str) {
+        let (catalog, single) = (self.snapshot(), !self.in_block());
+        let members = catalog.members_of(schema).into_iter();
+        let (request, notices) =
+            (cascading(members.flat_map(|id| catalog.addresses(id).unwrap_or_default())), self.notices.len());
+        if request.named.is_empty() {
+            return;
+        }
+        let was_read_only = self.open(false).is_ok_and(|open| std::mem::take(&mut open.read_only));
+        if let Err(error) = Box::pin(self.schema_change(SchemaStatement::Drop(&request), single)).await {
+            tracing::warn!(schema, %error, "temporary objects could not be dropped");
+        }
+        self.transaction.open().into_iter().for_each(|open| open.read_only = was_read_only);
+        self.notices.truncate(notices);
+    }
+}
+
+impl SqlNode {
+    /// Drops the temporary objects left by sessions whose node has stopped or restarted. Does nothing unless all nodes
+    /// answer, because the sessions of an unreachable node may still be running.
+    pub(crate) async fn drop_orphans(self: &Arc<Self>) -> SqlResult<()> {
+        let all = self.gateway.known_catalog();
+        let mut schemas = Vec::new();
+        for database in all.databases() {
+            let catalog = self.gateway.known_database(database.id);
+            let others = oids::temporary_schemas(&catalog)
+                .into_iter()
+                .filter(|schema| gateway_of(schema) != Some(self.gateway.id()));
+            schemas.extend(others.map(|schema| (database.name.clone(), schema.to_owned())));
+        }
+        if schemas.is_empty() {
+            return Ok(());
+        }
+        let stores = self.gateway.config().pd.stores().await?.into_iter().filter_map(|status| status.store);
+        let (answers, mut members) =
+            (self.gateway.client().gateways().await?, stores.filter(|store| store.state() != StoreState::Removed));
+        if !members.all(|store| answers.iter().any(|(id, answer)| id.0 == store.id && answer.gateway_id != 0)) {
+            return Ok(());
+        }
+        for (database, schema) in schemas {
+            if gateway_of(&schema).is_some_and(|id| answers.iter().all(|(_, answer)| answer.gateway_id != id)) {
+                let mut session = self.administrator(&database)?;
+                gateway::thread::drive(async move { session.empty_schema(&schema).await }).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the id of the gateway whose session owns a temporary schema.
+fn gateway_of(schema: &str) -> Option<u64> {
+    schema.strip_prefix(TEMPORARY)?.split('_').next()?.parse().ok()
+}
+
+fn cascading(named: impl Iterator<Item = Address>) -> Request {
+    Request { named: named.collect(), cascade: true, ..Request::default() }
+}

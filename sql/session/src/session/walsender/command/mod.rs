@@ -1,0 +1,154 @@
+//! Runs the commands of a replication connection (PostgreSQL manual, 55.4). Between them it takes ordinary SQL.
+
+mod grammar;
+
+use std::sync::Arc;
+
+use ::replication::{Lsn, OutputOptions};
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    types::{Datum, PgType},
+};
+use futures::{FutureExt, future::BoxFuture};
+use gateway::thread;
+use table::write::Isolation;
+
+use self::grammar::{Command, NewSlot, SnapshotAction};
+use super::{control_data::TIMELINE, sender::WalSender};
+use crate::{
+    field::Field,
+    session::{RowBatch, RowShape, Session},
+};
+
+/// The answer to a replication command.
+pub struct CommandResponse {
+    /// What precedes the command tag.
+    pub output: CommandOutput,
+    /// The tag of the last CommandComplete.
+    pub tag: &'static str,
+}
+
+/// What a replication command sends before its command tag.
+pub enum CommandOutput {
+    /// The command has no result.
+    Nothing,
+    /// The columns of the result, and its only row.
+    Row(Vec<Field>, RowBatch),
+    /// A stream of changes, which begins with CopyBothResponse.
+    Stream(Box<WalSender>),
+}
+
+impl Session {
+    /// Handles a Query message of a replication connection. Returns `None` if `text` is SQL, which the caller then
+    /// passes to [`Session::simple`]. Either way, a snapshot that the previous command has exported ends.
+    pub fn replication_command<'a>(&'a mut self, text: &'a str) -> BoxFuture<'a, SqlResult<Option<CommandResponse>>> {
+        Box::pin(async move {
+            self.backend.set_exported_snapshot(None);
+            let Some(command) = grammar::parse(text).transpose() else { return Ok(None) };
+            self.begin_statement(text)?;
+            // As in PostgreSQL, `statement_timeout` applies only to SQL.
+            (self.deadline, self.transaction.message_us) = (None, None);
+            self.log_replication_command(text);
+            let command = command?;
+            self.transaction.check()?;
+            self.run_replication_command(command).await.map(Some)
+        })
+    }
+
+    async fn run_replication_command(&mut self, command: Command) -> SqlResult<CommandResponse> {
+        let guard = self.guard();
+        let (tag, output) = match command {
+            Command::IdentifySystem => ("IDENTIFY_SYSTEM", guard.run(self.identify_system().boxed()).await?),
+            Command::CreateSlot(slot) => ("CREATE_REPLICATION_SLOT", self.create_replication_slot(slot).boxed().await?),
+            Command::DropSlot { slot, wait } => {
+                guard.run(self.drop_slot(&slot, wait).boxed()).await?;
+                ("DROP_REPLICATION_SLOT", CommandOutput::Nothing)
+            }
+            Command::Start { slot, start, options } => {
+                ("START_REPLICATION", self.start_replication(&slot, start, &options).boxed().await?)
+            }
+        };
+        Ok(CommandResponse { output, tag })
+    }
+
+    async fn identify_system(&mut self) -> SqlResult<CommandOutput> {
+        let position = Lsn::at(self.closed_timestamp().await?);
+        Ok(self.only_row(vec![
+            ("systemid", PgType::Text, Datum::text(self.system_identifier().to_string())),
+            ("timeline", PgType::Int4, Datum::Int4(TIMELINE)),
+            ("xlogpos", PgType::Text, Datum::text(position.to_string())),
+            ("dbname", PgType::Text, Datum::text(self.backend.database.name.clone())),
+        ]))
+    }
+
+    async fn create_replication_slot(&mut self, slot: NewSlot) -> SqlResult<CommandOutput> {
+        self.check_snapshot_action(slot.snapshot)?;
+        let (position, ts) = self.create_slot(&slot.name, &slot.plugin, slot.is_temporary).await?;
+        let snapshot_name = match slot.snapshot {
+            SnapshotAction::Export => Datum::text(self.export_past_snapshot(ts)),
+            SnapshotAction::Use => {
+                let txn = self.gateway.client().begin_with_snapshot(ts).await?;
+                self.begin_with(&txn)?.unread = false;
+                self.backend.set_slot_snapshot();
+                Datum::Null
+            }
+            SnapshotAction::Nothing => Datum::Null,
+        };
+        Ok(self.only_row(vec![
+            ("slot_name", PgType::Text, Datum::text(slot.name)),
+            ("consistent_point", PgType::Text, Datum::text(position.to_string())),
+            ("snapshot_name", PgType::Text, snapshot_name),
+            ("output_plugin", PgType::Text, Datum::text(slot.plugin)),
+        ]))
+    }
+
+    /// Fails with 25001 or 25P01 unless the state of the transaction allows `action`.
+    fn check_snapshot_action(&mut self, action: SnapshotAction) -> SqlResult<()> {
+        let active = SqlState::ACTIVE_SQL_TRANSACTION;
+        let (state, rule) = match (action, self.transaction.open()) {
+            (SnapshotAction::Export, Some(_)) => (active, "'export') must not be called inside a transaction"),
+            (SnapshotAction::Use, None) => {
+                (SqlState::NO_ACTIVE_SQL_TRANSACTION, "'use') must be called inside a transaction")
+            }
+            (SnapshotAction::Use, Some(open)) if open.isolation != Isolation::RepeatableRead => {
+                (active, "'use') must be called in REPEATABLE READ isolation mode transaction")
+            }
+            (SnapshotAction::Use, Some(open)) if !open.savepoints.is_empty() => {
+                (active, "'use') must not be called in a subtransaction")
+            }
+            (SnapshotAction::Use, Some(open)) if open.txn.is_some() || open.pending.is_some() => {
+                (active, "'use') must be called before any query")
+            }
+            _ => return Ok(()),
+        };
+        Err(SqlError::new(state, format!("CREATE_REPLICATION_SLOT ... (SNAPSHOT {rule}")))
+    }
+
+    async fn start_replication(
+        &mut self,
+        slot: &str,
+        start: Lsn,
+        options: &[(String, Option<String>)],
+    ) -> SqlResult<CommandOutput> {
+        if self.in_block() {
+            let message = "START_REPLICATION cannot run inside a transaction block";
+            return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        let slot = self.acquire_slot(slot).await?;
+        let options = OutputOptions::parse(options)?;
+        let decoder = self.decoder(slot.begin_read(start, &options)?, options).await?;
+        let end_position = Lsn::at(self.closed_timestamp().await?);
+        // On a thread of its own the connection would block while it reads from the client, and so stop sending.
+        thread::leave().await;
+        Ok(CommandOutput::Stream(Box::new(WalSender::new(self, slot, decoder, end_position))))
+    }
+
+    /// Builds a result of one row from the name, type and value of each column.
+    fn only_row(&self, columns: Vec<(&str, PgType, Datum)>) -> CommandOutput {
+        let fields = Vec::from_iter(columns.iter().map(|(name, pg_type, _)| Field::computed(*name, pg_type.plain())));
+        let types = fields.iter().map(|field| field.column_type).collect();
+        let shape = Arc::new(RowShape { types, settings: self.settings.format.clone() });
+        let values = columns.into_iter().map(|(.., value)| value).collect();
+        CommandOutput::Row(fields, RowBatch::from_datums(shape, 1, values))
+    }
+}

@@ -1,0 +1,49 @@
+//! `pg_control_system` and `pg_control_checkpoint`, from which consumers learn the cluster's identity and timeline
+//! (PostgreSQL manual, 9.26).
+
+use catalog::{
+    error::SqlResult,
+    types::datetime::{DAY_US, POSTGRES_EPOCH_DAYS},
+};
+use pg::{Rows, Value};
+use replication::Lsn;
+
+use crate::session::Session;
+
+/// The cluster's timeline. A failover does not fork the history, so there is only one.
+pub(super) const TIMELINE: i32 = 1;
+/// The `pg_control_version` of PostgreSQL 15.
+const CONTROL_VERSION: i32 = 1300;
+/// The `catalog_version_no` of PostgreSQL 15.
+const CATALOG_VERSION: i32 = 202_209_061;
+/// The number of columns from `next_xid` to `newest_commit_ts_xid`. FlareDB has none of these counters.
+const COUNTERS: usize = 11;
+
+impl Session {
+    /// Returns the cluster's id as a `bigint` that is not negative.
+    pub(super) fn system_identifier(&self) -> i64 {
+        let cluster: u64 = self.gateway.client_access().map_or(0, |access| access.cluster.0);
+        cluster.cast_signed() & i64::MAX
+    }
+
+    /// Returns the row of `pg_control_system`.
+    pub(crate) fn control_system(&self) -> Rows {
+        let identifier = Value::Int8(self.system_identifier());
+        vec![vec![Value::Int4(CONTROL_VERSION), Value::Int4(CATALOG_VERSION), identifier, self.checkpoint_time()]]
+    }
+
+    /// Returns the row of `pg_control_checkpoint`. There is no log to redo, so the checkpoint is the present.
+    pub(crate) async fn control_checkpoint(&mut self) -> SqlResult<Rows> {
+        let position = Lsn::at(self.closed_timestamp().await?).0.cast_signed();
+        let (redo_wal_file, full_page_writes, logical_decoding) = (Value::Null, Value::Bool(true), Value::Bool(true));
+        let mut row = vec![Value::Int8(position), Value::Int8(position), redo_wal_file];
+        row.extend([Value::Int4(TIMELINE), Value::Int4(TIMELINE), full_page_writes, logical_decoding]);
+        row.extend(std::iter::repeat_n(Value::Null, COUNTERS));
+        row.push(self.checkpoint_time());
+        Ok(vec![row])
+    }
+
+    fn checkpoint_time(&self) -> Value {
+        Value::TimestampTz(self.now_us() - i64::from(POSTGRES_EPOCH_DAYS) * DAY_US)
+    }
+}

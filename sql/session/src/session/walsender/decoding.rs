@@ -1,0 +1,143 @@
+//! A session's decoder, and the SQL functions that read a slot's changes (PostgreSQL manual, 9.27.6).
+
+use std::sync::Arc;
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use pg::{Rows, Value};
+use replication::{ChangeSource, Decoder, Lsn, Output, OutputOptions, OutputSettings};
+
+use crate::session::{
+    Session,
+    host::{SessionHost, nested_reads::note_observation},
+};
+
+impl Session {
+    /// Creates a decoder for the commits at or after `start` in the session's database. It keeps the settings that the
+    /// session has now. Fails with 72000 if garbage collection has passed `start`.
+    pub(crate) async fn decoder(&mut self, start: Lsn, options: OutputOptions) -> SqlResult<Decoder> {
+        let source = ChangeSource {
+            client: self.gateway.client().clone(),
+            database: self.backend.database.id,
+            spill: self.gateway.spill_space(&self.backend),
+        };
+        let (format, facts) = (self.settings.format.clone(), Arc::new(self.facts()));
+        let settings = OutputSettings { format, facts, encoding: self.client_encoding() };
+        Box::pin(Decoder::new(source, start, options, settings)).await
+    }
+}
+
+/// The arguments of `pg_logical_slot_get_changes` and its kin.
+struct ChangesRequest<'a> {
+    slot: &'a str,
+    /// Only commits before this position are returned.
+    end: Option<Lsn>,
+    /// The result ends with the transaction that brings it to this many rows.
+    rows: Option<usize>,
+    options: Vec<(String, Option<String>)>,
+}
+
+impl<'a> ChangesRequest<'a> {
+    fn new(arguments: &'a [Value]) -> SqlResult<Self> {
+        let null = |what: &str| SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, format!("{what} must not be null"));
+        let refused = |rule: &str| SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("array must {rule}"));
+        let [slot, end, rows, options] = arguments else { return Err(SqlError::internal("an argument is missing")) };
+        let slot = slot.as_str().ok_or_else(|| null("slot name"))?;
+        let Value::Array(options) = options else { return Err(null("options array")) };
+        if options.dims.len() > 1 {
+            return Err(refused("be one-dimensional"));
+        }
+        let words: Option<Vec<&str>> = options.values.iter().map(|word| word.as_ref()?.as_str()).collect();
+        let words = words.ok_or_else(|| refused("not contain nulls"))?;
+        let (pairs, []) = words.as_chunks::<2>() else { return Err(refused("have even number of elements")) };
+        Ok(ChangesRequest {
+            slot,
+            end: match end {
+                Value::Int8(end) if *end != 0 => Some(Lsn(end.cast_unsigned())),
+                _ => None,
+            },
+            rows: match rows {
+                Value::Int4(rows) if *rows != 0 => Some(usize::try_from(*rows).unwrap_or(0)),
+                _ => None,
+            },
+            options: pairs.iter().map(|[name, value]| ((*name).to_owned(), Some((*value).to_owned()))).collect(),
+        })
+    }
+}
+
+/// The result of a function that reads a slot.
+#[derive(Default)]
+struct ChangeRows {
+    rows: Rows,
+    /// The number of rows at the end that wait for the position of the change that they announce.
+    announcements: usize,
+    /// The position up to which `rows` has all commits.
+    end: Lsn,
+    transactions: u64,
+    bytes: u64,
+}
+
+impl ChangeRows {
+    /// Adds an item of the stream. Returns true if the result may end after it.
+    fn push(&mut self, output: Output) -> bool {
+        let (lsn, xid, data, ends_transaction) = match output {
+            Output::Message { lsn, xid, data, ends_transaction } => (lsn, xid, data, ends_transaction),
+            Output::Position(position) => {
+                self.end = position;
+                return true;
+            }
+        };
+        self.bytes += data.len() as u64;
+        self.rows.push(vec![Value::Null, Value::Oid(xid), Value::Bytea(data.to_vec())]);
+        if lsn == Lsn::default() {
+            self.announcements += 1;
+            return false;
+        }
+        for row in self.rows.iter_mut().rev().take(1 + std::mem::take(&mut self.announcements)) {
+            row[0] = Value::Int8(lsn.0.cast_signed());
+        }
+        if ends_transaction {
+            (self.end, self.transactions) = (lsn, self.transactions + 1);
+        }
+        ends_transaction
+    }
+}
+
+impl SessionHost<'_> {
+    /// Runs `function`, which is `pg_logical_slot_{get,peek}_{changes,binary_changes}`. Those for text fail with 0A000,
+    /// because the output of `pgoutput` is binary.
+    pub(crate) fn slot_changes(&self, function: &str, arguments: &[Value]) -> SqlResult<Rows> {
+        note_observation();
+        let (request, mut session) = (ChangesRequest::new(arguments)?, self.session.borrow_mut());
+        let mut slot = self.guard.block_on(Box::pin(session.acquire_slot(request.slot)))??;
+        let options = OutputOptions::parse(&request.options)?;
+        if !function.ends_with("_binary_changes") {
+            let message = format!(
+                "logical decoding output plugin \"pgoutput\" produces binary output, but function \
+                 \"{function}(name,pg_lsn,integer,text[])\" expects textual data"
+            );
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        let closing = replication::closed_timestamp(session.gateway.client(), &*self.guard.clock);
+        let present = Lsn::at(self.guard.block_on(closing)??);
+        let mut decoder =
+            self.guard.block_on(session.decoder(slot.begin_read(Lsn::default(), &options)?, options))??;
+        decoder.stop_at(request.end.map_or(present, |end| end.min(present)));
+        let mut result = ChangeRows::default();
+        'batches: while !decoder.is_caught_up() {
+            self.guard.check(0)?;
+            let batch = self.guard.block_on(Box::pin(decoder.next()))?;
+            // A slot that has become invalid explains a failed read better than the stores do.
+            slot.check()?;
+            for output in batch? {
+                if result.push(output) && request.rows.is_some_and(|rows| result.rows.len() >= rows) {
+                    break 'batches;
+                }
+            }
+        }
+        slot.count(result.transactions, result.bytes);
+        if function.starts_with("pg_logical_slot_get_") {
+            self.guard.block_on(Box::pin(slot.confirm(result.end)))??;
+        }
+        Ok(result.rows)
+    }
+}

@@ -1,0 +1,200 @@
+//! Streams a slot's changes to a client, for START_REPLICATION.
+//!
+//! ```text
+//!   decoder, on a thread ── batches ──► WalSender ── data, keepalives ──► connection
+//!                  slot ◄── confirmed position ──┴◄────── feedback ───────┘
+//! ```
+//!
+//! The decoder and the writes to the slot run beside the connection, so neither delays keepalives or feedback. A client
+//! that does not read stops the decoder.
+
+mod protocol;
+
+use std::{sync::Arc, time::Duration};
+
+use ::replication::{Decoder, Lsn, Output};
+use catalog::error::SqlResult;
+use futures::{
+    FutureExt,
+    future::{BoxFuture, Fuse, FusedFuture},
+};
+use gateway::{Gateway, cancel::CancelToken, thread};
+use kv::Clock;
+use tokio::sync::{Mutex, mpsc};
+
+use self::protocol::StreamState;
+use super::slots::SlotGuard;
+use crate::session::{Session, settings::values::timeout};
+
+pub use self::protocol::StreamMessage;
+
+/// How often a sender without other events checks its timers and its slot.
+const TICK: Duration = Duration::from_millis(100);
+/// The least time between two reads of the change feed. Each read sends a request to every store.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(25);
+/// The interval is this many times as long as the last read took, so that a busy cluster is asked less often.
+const POLL_INTERVAL_PER_READ: u32 = 10;
+/// The longest interval while there are changes.
+const POLL_INTERVAL_BUSY: Duration = Duration::from_millis(100);
+/// The time to which the interval grows while there are no changes.
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
+/// The number of batches by which the decoder may be ahead of the connection.
+const BATCHES_AHEAD: usize = 2;
+
+/// The result of one call of the decoder.
+struct Batch {
+    outputs: Vec<Output>,
+    is_caught_up: bool,
+}
+
+/// The server's side of a running START_REPLICATION. It holds the slot until it is finished or dropped.
+pub struct WalSender {
+    state: StreamState,
+    /// Locked while `confirming` runs.
+    slot: Arc<Mutex<SlotGuard>>,
+    /// The running write of the slot's confirmed position.
+    confirming: Fuse<BoxFuture<'static, SqlResult<()>>>,
+    /// Runs the decoder, which fills `batches`. Dropping it ends the decoder's thread.
+    decoding: Fuse<BoxFuture<'static, ()>>,
+    batches: mpsc::Receiver<SqlResult<Batch>>,
+    /// The numbers of transactions and bytes that have been sent, and are not yet part of the slot's statistics.
+    uncounted: (u64, u64),
+    tick: BoxFuture<'static, ()>,
+    clock: Arc<dyn Clock>,
+    cancel: CancelToken,
+    gateway: Arc<Gateway>,
+}
+
+impl WalSender {
+    /// Creates the sender of what `decoder` reads from `slot`. `end_position` is the present position of the database.
+    pub(super) fn new(session: &Session, slot: SlotGuard, decoder: Decoder, end_position: Lsn) -> Self {
+        let clock = Arc::clone(&session.gateway.config().clock);
+        let limit = session.settings.show("wal_sender_timeout").ok().and_then(timeout);
+        let ((queue, batches), decoder_clock) = (mpsc::channel(BATCHES_AHEAD), Arc::clone(&clock));
+        let decoding = thread::drive(async move {
+            if let Err(error) = decode(decoder, &queue, &*decoder_clock).await {
+                // Sending fails only if the stream has ended.
+                drop(queue.send(Err(error)).await);
+            }
+        });
+        WalSender {
+            state: StreamState::new(slot.confirmed(), end_position, limit, clock.now()),
+            slot: Arc::new(Mutex::new(slot)),
+            confirming: Fuse::terminated(),
+            decoding: decoding.boxed().fuse(),
+            batches,
+            uncounted: (0, 0),
+            tick: clock.sleep(TICK),
+            clock,
+            cancel: session.cancel_token(),
+            gateway: Arc::clone(&session.gateway),
+        }
+    }
+
+    /// Waits for the next messages to send. While the connection has no room for them, it only keeps the slot and the
+    /// timers going. Cancel-safe.
+    ///
+    /// Fails if the decoder or the slot fails, with 57014 or 57P01 if the session is interrupted, with a fatal
+    /// 08006 after `wal_sender_timeout` without feedback, and with a fatal 57P03 if the node is cut off.
+    pub async fn next(&mut self, has_room: bool) -> SqlResult<Vec<StreamMessage>> {
+        loop {
+            let now = self.clock.now();
+            self.state.check_timeout(now).inspect_err(|error| tracing::info!("{}", error.message))?;
+            self.gateway.check_connected()?;
+            self.update_slot()?;
+            if has_room && let Some(keepalive) = self.state.keepalive(now) {
+                return Ok(vec![keepalive]);
+            }
+            tokio::select! {
+                biased;
+                error = self.cancel.cancelled() => return Err(error),
+                confirmed = &mut self.confirming => confirmed?,
+                () = &mut self.decoding => {}
+                Some(batch) = self.batches.recv(), if has_room => return Ok(self.messages_of(batch?)),
+                () = &mut self.tick => self.tick = self.clock.sleep(TICK),
+            }
+        }
+    }
+
+    /// Handles the content of a CopyData message from the client. Fails with 08P01 if it is malformed, and with 57014
+    /// or 57P01 if the session is interrupted.
+    pub fn receive(&mut self, data: &[u8]) -> SqlResult<()> {
+        self.state.receive(data, self.clock.now())?;
+        self.cancel.check()
+    }
+
+    /// Returns the time for [`StreamMessage::encode`], in microseconds since 1970.
+    pub fn now_us(&self) -> u64 {
+        self.clock.wall_us()
+    }
+
+    /// Ends the stream: writes the last position that the client has flushed to the slot, and frees the slot. On a
+    /// node that is cut off, it fails at once, because the write would keep the client waiting.
+    pub async fn finish(self) -> SqlResult<()> {
+        self.gateway.check_connected()?;
+        let WalSender { state, slot, confirming, decoding, uncounted: (transactions, bytes), .. } = self;
+        drop(decoding);
+        if !confirming.is_terminated() {
+            confirming.await?;
+        }
+        let mut slot = slot.lock().await;
+        slot.count(transactions, bytes);
+        if state.progress.flushed > slot.confirmed() {
+            slot.confirm(state.progress.flushed).await?;
+        }
+        Ok(())
+    }
+
+    fn messages_of(&mut self, batch: Batch) -> Vec<StreamMessage> {
+        self.state.progress.is_streaming |= batch.is_caught_up;
+        for output in &batch.outputs {
+            if let Output::Message { data, ends_transaction, .. } = output {
+                self.uncounted.0 += u64::from(*ends_transaction);
+                self.uncounted.1 += data.len() as u64;
+            }
+        }
+        batch.outputs.into_iter().filter_map(|output| self.state.send(output)).collect()
+    }
+
+    /// Reports the progress to the slot, and begins to write its confirmed position if that is due. Does nothing during
+    /// such a write. Fails if the slot has become invalid.
+    fn update_slot(&mut self) -> SqlResult<()> {
+        let Ok(mut slot) = Arc::clone(&self.slot).try_lock_owned() else { return Ok(()) };
+        slot.check()?;
+        slot.report(self.state.progress);
+        if let (transactions, bytes @ 1..) = std::mem::take(&mut self.uncounted) {
+            slot.count(transactions, bytes);
+        }
+        if let Some(flushed) = self.state.confirmation(self.clock.now()) {
+            self.confirming = async move { slot.confirm(flushed).await }.boxed().fuse();
+        }
+        Ok(())
+    }
+}
+
+/// Puts the batches of `decoder` into `queue`, until its receiver is dropped.
+async fn decode(mut decoder: Decoder, queue: &mpsc::Sender<SqlResult<Batch>>, clock: &dyn Clock) -> SqlResult<()> {
+    // The decoder computes, sorts and reads files, which must not delay the node's other tasks.
+    thread::enter().await?;
+    let (mut interval, mut last_poll, mut has_changes) = (POLL_INTERVAL_MIN, clock.now(), false);
+    loop {
+        let outputs = decoder.next().await?;
+        let is_caught_up = decoder.is_caught_up();
+        has_changes |= outputs.iter().any(|output| matches!(output, Output::Message { .. }));
+        if !outputs.is_empty() && queue.send(Ok(Batch { outputs, is_caught_up })).await.is_err() {
+            return Ok(());
+        }
+        if is_caught_up {
+            let read_time = clock.now().since(last_poll);
+            interval = match has_changes {
+                true => (POLL_INTERVAL_PER_READ * read_time).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_BUSY),
+                false => POLL_INTERVAL_MAX.min(2 * interval),
+            };
+            clock.sleep((last_poll + interval).since(clock.now())).await;
+            (last_poll, has_changes) = (clock.now(), false);
+        } else {
+            // The thread notices the end of the stream only between two polls.
+            thread::yield_now().await;
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The SQL functions about replication slots and positions (PostgreSQL manual, 9.27.3 and 9.27.6).
+
+use catalog::{
+    access::denied,
+    cluster::View,
+    error::{SqlError, SqlResult, SqlState},
+    name::PG_CATALOG,
+    system_table::SystemTable,
+    types::Datum,
+};
+use pg::{Rows, Value};
+use proto::Timestamp;
+use replication::{
+    Lsn, slots,
+    slots::{PLUGIN, record::Slot},
+};
+use system::cluster;
+
+use super::unusable;
+use crate::session::Session;
+
+fn lsn_value(position: Lsn) -> Value {
+    Value::Int8(position.0.cast_signed())
+}
+
+/// Returns whether [`Session::slot_function`] implements the function `name`.
+pub(crate) fn is_function(name: &str) -> bool {
+    matches!(name, "pg_drop_replication_slot" | "pg_stat_reset_replication_slot") || name.starts_with("pg_current_wal_")
+}
+
+impl Session {
+    /// Runs a function that returns one value. `pg_current_wal_lsn` and its kin lie after all finished commits.
+    pub(crate) async fn slot_function(&mut self, function: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+        let name = if let Some(Datum::Text(name)) = arguments.first() { Some(name.as_str()) } else { None };
+        match function {
+            "pg_drop_replication_slot" => self.drop_slot(name.unwrap_or_default(), false).await?,
+            "pg_stat_reset_replication_slot" => self.reset_slot_statistics(name).await?,
+            _ => return Ok(Datum::Other(Lsn::at(self.closed_timestamp().await?).0.to_be_bytes().to_vec().into())),
+        }
+        Ok(Datum::text(""))
+    }
+
+    /// Runs one of [`pg::SLOT_FUNCTIONS`]. One that shows a system view returns the rows of that view.
+    pub(crate) async fn slot_records(&mut self, function: &str, arguments: &[Value]) -> SqlResult<Rows> {
+        let text = |at: usize| arguments.get(at).and_then(Value::as_str);
+        let flag = |at: usize| arguments.get(at).map(|value| *value == Value::Bool(true));
+        let name = text(0).unwrap_or_default();
+        let (name, position) = match function {
+            "pg_create_logical_replication_slot" => {
+                self.check_slot_privilege()?;
+                match (flag(3), flag(4)) {
+                    (Some(true), _) => return Err(SqlError::unsupported("a two-phase replication slot")),
+                    (_, Some(true)) => return Err(SqlError::unsupported("the option failover of a replication slot")),
+                    _ => (name, self.create_slot(name, text(1).unwrap_or_default(), flag(2) == Some(true)).await?.0),
+                }
+            }
+            "pg_copy_logical_replication_slot" => {
+                let copy = text(1).unwrap_or_default();
+                (copy, self.copy_slot(name, copy, flag(2), text(3).unwrap_or(PLUGIN)).await?)
+            }
+            "pg_replication_slot_advance" => {
+                let target = arguments.get(1).and_then(Value::as_i64).unwrap_or(0);
+                (name, self.advance_slot(name, Lsn(target.cast_unsigned())).await?)
+            }
+            "pg_get_replication_slots" => return self.view_rows(View::ReplicationSlots).await,
+            "pg_stat_get_wal_senders" => return self.view_rows(View::Senders).await,
+            _ => return self.slot_statistics(name).await,
+        };
+        Ok(vec![vec![Value::text(name), lsn_value(position)]])
+    }
+
+    /// Implements `pg_stat_reset_replication_slot`, which resets all slots without a name. Fails with 22023 for an
+    /// unknown slot.
+    async fn reset_slot_statistics(&mut self, name: Option<&str>) -> SqlResult<()> {
+        if !self.snapshot().is_superuser() {
+            return Err(denied("permission denied for function pg_stat_reset_replication_slot"));
+        }
+        let (client, now_us) = (self.gateway.client().clone(), self.gateway.now_us());
+        let mut chosen = slots::statuses(&client, &self.catalog.current()).await?;
+        chosen.retain(|slot| name.is_none_or(|name| name == slot.name));
+        if let Some(name) = name.filter(|_| chosen.is_empty()) {
+            return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, slots::missing(name).message.clone()));
+        }
+        let reset = move |slot: &mut Slot, _: Timestamp| {
+            (slot.transactions, slot.bytes, slot.statistics_reset_us) = (0, 0, now_us);
+        };
+        for slot in chosen {
+            slots::update(&client, &slot.name, reset).await?;
+        }
+        Ok(())
+    }
+
+    async fn view_rows(&mut self, view: View) -> SqlResult<Rows> {
+        let catalog = self.snapshot();
+        Ok(cluster::fetch(view, self.gateway.client(), &catalog).await?.into_rows())
+    }
+
+    /// Returns a slot's row of `pg_stat_replication_slots`, which has zeros for an unknown slot.
+    async fn slot_statistics(&mut self, name: &str) -> SqlResult<Rows> {
+        let all = slots::statuses(self.gateway.client(), &self.catalog.current()).await?;
+        let slot = all.into_iter().find(|slot| slot.name == name).map(|slot| slot.record);
+        let mut rows = SystemTable::of(PG_CATALOG, "pg_stat_replication_slots");
+        cluster::replication::statistics(&mut rows, &slot.unwrap_or(Slot { name: name.to_owned(), ..Slot::default() }));
+        Ok(rows.into_rows())
+    }
+
+    /// Creates a slot at the position of `source`, and returns that position.
+    async fn copy_slot(&mut self, source: &str, name: &str, temporary: Option<bool>, plugin: &str) -> SqlResult<Lsn> {
+        self.check_slot_privilege()?;
+        let all = slots::statuses(self.gateway.client(), &self.catalog.current()).await?;
+        let status = all.into_iter().find(|slot| slot.name == source).ok_or_else(|| slots::missing(source))?;
+        if status.is_lost {
+            return Err(unusable(format!("cannot copy invalidated replication slot \"{source}\"")));
+        }
+        let start = status.record.start();
+        self.check_new_slot(name, plugin)?;
+        self.store_slot(name, temporary.unwrap_or(status.record.is_temporary), status.record).await?;
+        Ok(start)
+    }
+
+    /// Moves a slot forward to `target`, or to the present if that is earlier. Returns the slot's new position.
+    async fn advance_slot(&mut self, name: &str, target: Lsn) -> SqlResult<Lsn> {
+        self.check_slot_privilege()?;
+        if target == Lsn(0) {
+            return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid target WAL LSN"));
+        }
+        let mut guard = self.acquire_slot(name).await?;
+        let (target, minimum) = (target.min(Lsn::at(self.closed_timestamp().await?)), guard.confirmed());
+        if target < minimum {
+            return Err(unusable(format!("cannot advance replication slot to {target}, minimum is {minimum}")));
+        }
+        guard.confirm(target).await?;
+        Ok(guard.confirmed())
+    }
+}

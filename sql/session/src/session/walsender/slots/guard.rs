@@ -1,0 +1,213 @@
+//! A session's exclusive use of a slot.
+
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use catalog::{
+    LeasedCatalog,
+    error::{SqlError, SqlResult},
+};
+use futures::FutureExt;
+use gateway::{
+    backend::{Backend, SlotClaim},
+    config::GatewayConfig,
+};
+use kv::Instant;
+use parking_lot::Mutex;
+use proto::{Timestamp, wire::SenderStatus};
+use replication::{
+    Lsn, OutputOptions, slots,
+    slots::{
+        maintenance::GRACE,
+        record::{ChangeSelection, Slot, age, idle_position},
+    },
+};
+
+use super::{check_valid, in_use};
+use crate::session::Session;
+
+/// How often a reader checks that its slot is still valid and its own.
+const VERIFY_PAUSE: Duration = Duration::from_secs(2);
+/// How long a reader may go on without such a check. It must stop before an invalidated slot's data is deleted.
+const UNVERIFIED_MAX: Duration = GRACE.saturating_sub(Duration::from_secs(10));
+
+/// The progress of a replication stream, for `pg_stat_replication`. A position of 0 means none.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SenderProgress {
+    pub sent: Lsn,
+    pub written: Lsn,
+    pub flushed: Lsn,
+    pub applied: Lsn,
+    /// The end of the last transaction that was sent.
+    pub last_transaction_end: Lsn,
+    /// The time of the client's last report by its own clock, in microseconds since 1970; 0 for none.
+    pub reply_us: u64,
+    /// Whether the stream has reached the present once.
+    pub is_streaming: bool,
+}
+
+/// An acquired slot. Dropping the guard frees the slot at once.
+pub(crate) struct SlotGuard {
+    acquisition: Arc<Acquisition>,
+    _claim: SlotClaim,
+}
+
+/// The state that a guard shares with its background task.
+struct Acquisition {
+    config: GatewayConfig,
+    catalog: Arc<LeasedCatalog>,
+    backend: Arc<Backend>,
+    /// The slot's record when it was acquired.
+    slot: Slot,
+    state: Mutex<AcquisitionState>,
+}
+
+struct AcquisitionState {
+    confirmed: Lsn,
+    /// When the record was last seen to be valid and held by this acquisition.
+    verified: Instant,
+    /// Why the slot can no longer be read.
+    failure: Option<SqlError>,
+    /// The transactions and bytes that the record does not count yet.
+    counts: (u64, u64),
+    /// What the reader has asked for.
+    selection: Option<ChangeSelection>,
+}
+
+impl SlotGuard {
+    pub(super) fn new(session: &Session, slot: Slot, claim: SlotClaim) -> SlotGuard {
+        let (config, catalog) = (session.gateway.config().clone(), Arc::clone(&session.catalog));
+        let (backend, verified) = (Arc::clone(&session.backend), config.clock.now());
+        let state = Mutex::new(AcquisitionState {
+            confirmed: slot.start(),
+            verified,
+            failure: None,
+            counts: (0, 0),
+            selection: None,
+        });
+        let acquisition = Arc::new(Acquisition { config, catalog, backend, slot, state });
+        let GatewayConfig { spawn, clock, .. } = &acquisition.config;
+        spawn.spawn(keep_verifying(Arc::downgrade(&acquisition), Arc::clone(clock)).boxed());
+        SlotGuard { acquisition, _claim: claim }
+    }
+
+    /// Returns the position from which the slot is to be read.
+    pub(crate) fn confirmed(&self) -> Lsn {
+        self.acquisition.state.lock().confirmed
+    }
+
+    /// Begins to read with `options`, and returns the position to start at: `start`, unless the slot is past it. Fails
+    /// with 55000 if the slot has skipped changes that these options may select.
+    pub(crate) fn begin_read(&self, start: Lsn, options: &OutputOptions) -> SqlResult<Lsn> {
+        let selection = ChangeSelection::from(options);
+        self.acquisition.slot.check_selection(start, &selection)?;
+        self.acquisition.state.lock().selection = Some(selection);
+        Ok(start.max(self.confirmed()))
+    }
+
+    /// Moves the slot durably to `flushed`, but neither backwards nor beyond the present. Each move is a commit, so the
+    /// caller limits their rate. Fails like [`SlotGuard::check`].
+    pub(crate) async fn confirm(&mut self, flushed: Lsn) -> SqlResult<()> {
+        self.acquisition.store(flushed).await
+    }
+
+    /// Shows the progress of the slot's stream to other sessions.
+    pub(crate) fn report(&self, progress: SenderProgress) {
+        self.acquisition.backend.set_sender(SenderStatus {
+            sent: progress.sent.0,
+            written: progress.written.0,
+            flushed: progress.flushed.0,
+            applied: progress.applied.0,
+            last_transaction_end: progress.last_transaction_end.0,
+            reply_us: progress.reply_us,
+            is_streaming: progress.is_streaming,
+        });
+    }
+
+    /// Counts decoded transactions and their bytes for `pg_stat_replication_slots`.
+    pub(crate) fn count(&self, transactions: u64, bytes: u64) {
+        let counts = &mut self.acquisition.state.lock().counts;
+        *counts = (counts.0 + transactions, counts.1 + bytes);
+    }
+
+    /// Fails if what was just read from the slot must not be sent: with 55000 if the slot is invalid, with 55006 or 42704
+    /// if it was taken over, and with 57P03 if its record has been out of reach for too long.
+    pub(crate) fn check(&self) -> SqlResult<()> {
+        let state = self.acquisition.state.lock();
+        match &state.failure {
+            Some(failure) => Err(failure.clone()),
+            None if self.acquisition.config.clock.now().since(state.verified) > UNVERIFIED_MAX => {
+                Err(SqlError::unavailable("the state of the replication slot cannot be read"))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+impl Drop for SlotGuard {
+    fn drop(&mut self) {
+        let Acquisition { config, slot, state, .. } = &*self.acquisition;
+        let (transactions, bytes) = std::mem::take(&mut state.lock().counts);
+        if transactions == 0 && bytes == 0 {
+            return;
+        }
+        let (client, name, id) = (config.client.clone(), slot.name.clone(), slot.id);
+        let count = move |slot: &mut Slot, _: Timestamp| {
+            if slot.id == id {
+                (slot.transactions, slot.bytes) = (slot.transactions + transactions, slot.bytes + bytes);
+            }
+        };
+        // The counts are only statistics, so a failure is ignored.
+        config.spawn.spawn(async move { drop(slots::update(&client, &name, count).await) }.boxed());
+    }
+}
+
+async fn keep_verifying(acquisition: Weak<Acquisition>, clock: Arc<dyn kv::Clock>) {
+    loop {
+        clock.sleep(VERIFY_PAUSE).await;
+        let Some(acquisition) = acquisition.upgrade() else { return };
+        if let Err(error) = acquisition.store(Lsn(0)).await {
+            tracing::debug!(slot = acquisition.slot.name, %error, "a replication slot was not verified");
+        }
+    }
+}
+
+impl Acquisition {
+    /// Verifies the slot's record, and writes the position `flushed` and the counts to it.
+    async fn store(&self, flushed: Lsn) -> SqlResult<()> {
+        let (name, holder, asked) = (self.slot.name.as_str(), self.slot.holder, self.config.clock.now());
+        let catalog = self.catalog.current();
+        let limits = slots::limits(&self.config.client, catalog.roles()).await?;
+        let idle_until = self.backend.sender().as_ref().and_then(idle_position).unwrap_or_default();
+        let (transactions, bytes) = std::mem::take(&mut self.state.lock().counts);
+        let selection = self.state.lock().selection.clone();
+        let change = move |slot: &mut Slot, now: Timestamp| {
+            if slot.holder != holder || slot.invalidated_ms != 0 {
+                return;
+            }
+            let present = Lsn::at(Timestamp::new(now.physical_ms(), 0).prev());
+            slot.confirmed = slot.confirmed.max(flushed.min(present).0);
+            // Skip what the client has not confirmed only to save the slot, because another reader might want it.
+            if limits.keep_time.is_some_and(|limit| age(slot.start(), now) > limit / 2)
+                && idle_until.min(present) > slot.start()
+            {
+                (slot.idle_until, slot.idle_selection) = (idle_until.min(present).0, selection.clone());
+            }
+            (slot.transactions, slot.bytes) = (slot.transactions + transactions, slot.bytes + bytes);
+            slot.invalidate_if_lost(now, limits);
+        };
+        let start = match slots::update(&self.config.client, name, change).await? {
+            None => Err(slots::missing(name)),
+            Some(slot) if slot.holder != holder => Err(in_use(name, slot.holder)),
+            Some(slot) => check_valid(&slot).map(|()| slot.start()),
+        };
+        let mut state = self.state.lock();
+        match &start {
+            Ok(start) => (state.confirmed, state.verified) = (state.confirmed.max(*start), state.verified.max(asked)),
+            Err(error) => state.failure = Some(error.clone()),
+        }
+        start.map(drop)
+    }
+}

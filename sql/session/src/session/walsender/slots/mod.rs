@@ -1,0 +1,223 @@
+//! What a session does with replication slots: create, drop and acquire them. [`replication::slots`] stores them.
+
+mod functions;
+mod guard;
+
+use std::{sync::Arc, time::Duration};
+
+use catalog::{
+    access::denied,
+    error::{SqlError, SqlResult, SqlState},
+};
+use gateway::backend::SlotClaim;
+use proto::{Timestamp, version::Feature};
+use replication::{
+    Lsn, closed_timestamp, slots,
+    slots::{
+        PLUGIN, maintenance,
+        presence::{Presence, Sessions},
+        record::{Holder, Slot, check_name},
+    },
+};
+
+use crate::session::Session;
+
+pub(crate) use self::guard::{SenderProgress, SlotGuard};
+pub(crate) use functions::is_function;
+
+/// How long to wait for a session to free a slot. A client may reconnect before its old session has ended.
+const RELEASE_WAIT: Duration = Duration::from_secs(1);
+/// How long to wait for a slot whose holder's node does not answer. It covers the election of a new PD, and the silence
+/// after which PD takes the node for dead.
+const FAILOVER_WAIT: Duration = Duration::from_secs(8);
+/// The pause between two looks at a slot that another session has.
+const PAUSE: Duration = Duration::from_millis(100);
+
+fn unusable(message: String) -> SqlError {
+    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
+
+fn in_use(name: &str, holder: Option<Holder>) -> SqlError {
+    let pid = holder.unwrap_or_default().pid;
+    SqlError::new(SqlState::OBJECT_IN_USE, format!("replication slot \"{name}\" is active for PID {pid}"))
+}
+
+/// Fails with 55000 if the slot has been invalidated.
+fn check_valid(slot: &Slot) -> SqlResult<()> {
+    if slot.invalidated_ms == 0 {
+        return Ok(());
+    }
+    let cause = match slot.is_of_old_timeline {
+        true => "an unsafe recovery has begun a new timeline".to_owned(),
+        false => format!("it lagged by more than {}", slots::KEEP_TIME),
+    };
+    Err(unusable(format!("cannot read from logical replication slot \"{}\"", slot.name))
+        .with_detail(format!("This slot has been invalidated because {cause}."))
+        .with_hint("Drop the slot, create it again, and copy the tables anew."))
+}
+
+impl Session {
+    /// Creates a logical slot in the session's database. Returns its consistent point, and the timestamp of the snapshot
+    /// that sees exactly the commits before that point. First waits for the current writers in the database.
+    ///
+    /// Fails with 42501 without the privilege, 42602 for a bad name, 42710 if the name is taken, 53400 if there are too
+    /// many slots, 25001 after a write in the transaction, and 0A000 for a plugin other than `pgoutput`.
+    pub(crate) async fn create_slot(
+        &mut self,
+        name: &str,
+        plugin: &str,
+        temporary: bool,
+    ) -> SqlResult<(Lsn, Timestamp)> {
+        self.check_new_slot(name, plugin)?;
+        // A running transaction may have written a table before it was published. No stream has such writes, so they
+        // must be in the snapshot.
+        let (gateway, txn) = (Arc::clone(&self.gateway), self.transaction.open().and_then(|open| open.txn.clone()));
+        let (waiter, ask) = ((self.backend.pid, txn.as_ref()), self.ask("creating a replication slot"));
+        self.guard().run(Box::pin(gateway.writers_of_database_ended(self.backend.database.id, waiter, &ask))).await?;
+        let snapshot = self.closed_timestamp().await?;
+        self.store_slot(name, temporary, Slot { confirmed: Lsn::at(snapshot).0, ..Slot::default() }).await?;
+        Ok((Lsn::at(snapshot), snapshot))
+    }
+
+    /// Drops a slot of any database. Fails with 42704 if it does not exist, and with 55006 if another session has it,
+    /// unless `wait` is set.
+    pub(crate) async fn drop_slot(&mut self, name: &str, wait: bool) -> SqlResult<()> {
+        let (slot, _claim) = self.take_slot(name, wait).await?;
+        if !slots::remove(self.gateway.client(), &slot).await? {
+            return Err(SqlError::serialization("Another session has taken the replication slot over."));
+        }
+        self.backend.set_temporary_slot(name, false);
+        Ok(())
+    }
+
+    /// Takes a slot for reading. Fails with 42704 if it does not exist, 55006 if another session on any node has it, and
+    /// 55000 if it is invalid or belongs to another database.
+    pub(crate) async fn acquire_slot(&mut self, name: &str) -> SqlResult<SlotGuard> {
+        let (slot, claim) = self.take_slot(name, false).await?;
+        if slot.database != self.backend.database.id {
+            return Err(unusable(format!("replication slot \"{name}\" was not created in this database")));
+        }
+        check_valid(&slot)?;
+        Ok(SlotGuard::new(self, slot, claim))
+    }
+
+    /// Fails with 55006 if a session has a slot of the database `name`. Its other slots end with the database.
+    pub(crate) async fn check_no_active_slots(&mut self, name: &str) -> SqlResult<()> {
+        let all = slots::statuses(self.gateway.client(), &self.catalog.current()).await?;
+        let detail = match all.iter().filter(|slot| slot.database == name && slot.active_pid.is_some()).count() {
+            0 => return Ok(()),
+            1 => "There is 1 active slot.".to_owned(),
+            count => format!("There are {count} active slots."),
+        };
+        let message = format!("database \"{name}\" is used by an active logical replication slot");
+        Err(SqlError::new(SqlState::OBJECT_IN_USE, message).with_detail(detail))
+    }
+
+    fn check_slot_privilege(&self) -> SqlResult<()> {
+        let catalog = self.snapshot();
+        match catalog.roles().by_oid(catalog.user()) {
+            Some(role) if role.superuser || role.replication => Ok(()),
+            _ => Err(denied("must be superuser or replication role to use replication slots")),
+        }
+    }
+
+    pub(super) fn closed_timestamp(&self) -> impl Future<Output = SqlResult<Timestamp>> + Send + use<> {
+        let (client, clock) = (self.gateway.client().clone(), Arc::clone(&self.gateway.config().clock));
+        async move { closed_timestamp(&client, &*clock).await }
+    }
+
+    /// Returns this session as the holder of a slot, from the timestamp `now` on.
+    fn slot_holder(&self, now: Timestamp) -> Holder {
+        let store = self.gateway.client().local_store().unwrap_or_default().0;
+        Holder { store, gateway: self.gateway.id(), pid: self.backend.pid, acquisition: now.0 }
+    }
+
+    fn check_new_slot(&mut self, name: &str, plugin: &str) -> SqlResult<()> {
+        self.check_slot_privilege()?;
+        check_name(name)?;
+        if plugin != PLUGIN {
+            let hint = format!("The only output plugin is {PLUGIN}.");
+            return Err(SqlError::unsupported(format!("the output plugin \"{plugin}\"")).with_hint(hint));
+        }
+        if let Some(open) = self.transaction.open()
+            && (open.pending.is_some() || open.txn.as_ref().is_some_and(|txn| txn.write_count() > 0))
+        {
+            let message = "cannot create logical replication slot in transaction that has performed writes";
+            return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        Ok(())
+    }
+
+    /// Stores a new slot with the positions of `source`.
+    async fn store_slot(&mut self, name: &str, is_temporary: bool, source: Slot) -> SqlResult<()> {
+        self.gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
+        let client = self.gateway.client().clone();
+        maintenance::purge(&client, &self.catalog.current()).await?;
+        let now = client.timestamp().await?;
+        let _claim = is_temporary.then(|| self.backend.claim_slot(name));
+        let slot = Slot {
+            name: name.to_owned(),
+            id: now.0,
+            database: self.backend.database.id,
+            is_temporary,
+            confirmed: source.confirmed,
+            idle_until: source.idle_until,
+            idle_selection: source.idle_selection,
+            timeline_start: client.timeline_start().await?.0,
+            holder: is_temporary.then(|| self.slot_holder(now)),
+            ..Slot::default()
+        };
+        slots::create(&client, &slot).await?;
+        self.backend.set_temporary_slot(name, is_temporary);
+        Ok(())
+    }
+
+    /// Makes this session the holder of a slot, whether that is valid or not. With `wait`, waits until it is free.
+    async fn take_slot(&mut self, name: &str, wait: bool) -> SqlResult<(Slot, SlotClaim)> {
+        self.check_slot_privilege()?;
+        check_name(name).map_err(|_| slots::missing(name))?;
+        let (client, clock) = (self.gateway.client().clone(), Arc::clone(&self.gateway.config().clock));
+        let began = clock.now();
+        loop {
+            let (txn, catalog) = (client.begin().await?, self.catalog.current());
+            let has_database = |slot: &Slot| catalog.databases().any(|database| database.id == slot.database);
+            let seen = slots::read(&txn, name).await?.filter(has_database).ok_or_else(|| slots::missing(name))?;
+            let me = self.slot_holder(txn.start_ts());
+            let patience = match seen.holder {
+                Some(holder) if (holder.gateway, holder.pid) != (me.gateway, me.pid) => {
+                    match Sessions::fetch(&client).await?.presence(&seen) {
+                        Presence::Present(_) => Some(RELEASE_WAIT),
+                        Presence::Unknown => Some(FAILOVER_WAIT),
+                        Presence::Gone => None,
+                    }
+                }
+                _ => None,
+            };
+            match patience {
+                Some(patience) if !wait && clock.now().since(began) >= patience => {
+                    return Err(in_use(name, seen.holder));
+                }
+                Some(_) => {}
+                None if seen.is_temporary && !self.backend.has_temporary_slot(name) => {
+                    return Err(slots::missing(name));
+                }
+                None => {
+                    let limits = slots::limits(&client, catalog.roles()).await?;
+                    let (claim, expected) = (self.backend.claim_slot(name), (seen.id, seen.holder));
+                    let take = move |slot: &mut Slot, now: Timestamp| {
+                        if (slot.id, slot.holder) == expected {
+                            slot.holder = Some(me);
+                            slot.invalidate_if_lost(now, limits);
+                        }
+                    };
+                    if let Some(slot) = slots::update(&client, name, take).await?.filter(|slot| slot.holder == Some(me))
+                    {
+                        return Ok((slot, claim));
+                    }
+                }
+            }
+            clock.sleep(PAUSE).await;
+            self.backend.cancel.check()?;
+        }
+    }
+}

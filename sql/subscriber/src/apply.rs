@@ -1,0 +1,187 @@
+//! Applies remote transactions in the session's open transaction: locks their tables, and cuts their changes into
+//! batches. All of this runs on the session's thread.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use catalog::{CatalogSnapshot, error::SqlResult, table_locks::Mode};
+use pg::Operation;
+use replication::{
+    Lsn,
+    subscription::{
+        publisher::identifier,
+        stream::{Change, RemoteRelation, RemoteTransaction, RowChange},
+    },
+};
+use session::session::Session;
+
+use super::{
+    batch::{ApplyError, Batch},
+    mapping::{self, Mapping},
+};
+
+/// The text that `pg_stat_activity` and the views of locks show for a worker.
+pub(crate) const LABEL: &str = "applying the changes of a subscription";
+/// The maximum number of changes whose rows are locked and read together.
+const BATCH_CHANGES: usize = 1024;
+
+/// What a worker keeps from one remote transaction to the next.
+#[derive(Default)]
+pub(crate) struct Applier {
+    /// The tables that follow the stream, by id, each with the lowest commit LSN that its first copy lacks.
+    tables: BTreeMap<u32, Lsn>,
+    /// The catalog that `mappings` are made from.
+    catalog: Arc<CatalogSnapshot>,
+    /// By the id of the remote table. The mapping is `None` if the local table does not follow the stream.
+    mappings: BTreeMap<u32, (Arc<RemoteRelation>, Option<Arc<Mapping>>)>,
+    /// The number of rows that were not found: in the open transaction, and in committed ones.
+    missing_rows: (u64, u64),
+}
+
+impl Applier {
+    pub fn new(tables: BTreeMap<u32, Lsn>) -> Self {
+        Applier { tables, ..Applier::default() }
+    }
+
+    /// Notes that the open transaction has committed.
+    pub fn count_committed(&mut self) {
+        self.missing_rows = (0, self.missing_rows.0 + self.missing_rows.1);
+    }
+
+    /// Returns how many rows the transactions that have committed since the last call did not find.
+    pub fn take_missing_rows(&mut self) -> u64 {
+        std::mem::take(&mut self.missing_rows.1)
+    }
+
+    /// Returns whether a remote transaction may share a local one with others. That needs it to be in memory as a whole,
+    /// so that it can be applied again alone, and no trigger may be able to tell.
+    pub fn may_share_transaction(&mut self, session: &Session, transaction: &RemoteTransaction) -> bool {
+        self.use_catalog(session.snapshot());
+        let is_plain = |change: &Change| match change {
+            Change::Row(row) => self
+                .mapping(&row.relation, transaction.commit_lsn)
+                .is_ok_and(|own| own.is_none_or(|own| !own.is_observed)),
+            Change::Truncate { .. } => false,
+        };
+        !transaction.is_continued && transaction.end_lsn.is_some() && transaction.changes.iter().all(is_plain)
+    }
+
+    fn use_catalog(&mut self, catalog: Arc<CatalogSnapshot>) {
+        if !Arc::ptr_eq(&catalog, &self.catalog) {
+            self.catalog = catalog;
+            self.mappings.clear();
+        }
+    }
+
+    /// Returns the mapping of a remote table; `None` if its changes that commit at `lsn` are not to be applied.
+    fn mapping(&mut self, remote: &Arc<RemoteRelation>, lsn: Lsn) -> SqlResult<Option<Arc<Mapping>>> {
+        let mapping = match self.mappings.get(&remote.id).filter(|(known, _)| Arc::ptr_eq(known, remote)) {
+            Some((_, mapping)) => mapping.clone(),
+            None => {
+                let table = replication::subscription::local_table(&self.catalog, &remote.schema, &remote.name)?;
+                // Changes that the first copy includes may have columns that are gone by now.
+                if self.tables.get(&table.id).is_some_and(|first| lsn < *first) {
+                    return Ok(None);
+                }
+                let new = self.tables.contains_key(&table.id).then(|| Mapping::new(&self.catalog, remote, table));
+                let mapping = new.transpose()?.map(Arc::new);
+                self.mappings.insert(remote.id, (Arc::clone(remote), mapping.clone()));
+                mapping
+            }
+        };
+        Ok(mapping.filter(|own| self.tables.get(&own.table.id).is_some_and(|first| *first <= lsn)))
+    }
+
+    /// Applies the changes of remote transactions. After an error the session's transaction must be rolled back.
+    pub fn apply(&mut self, session: &mut Session, transactions: &[RemoteTransaction]) -> Result<(), ApplyError> {
+        if transactions.first().is_some_and(|first| !first.is_continued) {
+            self.missing_rows.0 = 0;
+        }
+        let changes =
+            transactions.iter().flat_map(|own| own.changes.iter().map(move |change| (own.commit_lsn, change)));
+        let changes = Vec::from_iter(changes);
+        let mut rest = &changes[..];
+        while let Some((lsn, first)) = rest.first() {
+            session.guard().block_on(session.gateway().leased_catalog()?.held())??;
+            let done = match first {
+                Change::Row(_) => self.apply_rows(session, rest)?,
+                Change::Truncate { relations, restarts_identity } => {
+                    let change = Some(" during message type \"TRUNCATE\"".to_owned());
+                    let truncated = self.truncate(session, relations, (*lsn, *restarts_identity));
+                    truncated.map(|()| 1).map_err(|error| ApplyError { error, change })?
+                }
+            };
+            rest = &rest[done..];
+        }
+        Ok(())
+    }
+
+    /// Applies some row changes from the beginning of `changes`, and returns their number. That may be 0 after a wait
+    /// for a table.
+    fn apply_rows(&mut self, session: &mut Session, changes: &[(Lsn, &Change)]) -> Result<usize, ApplyError> {
+        self.use_catalog(session.snapshot());
+        let mut rows: Vec<(&RowChange, Option<Arc<Mapping>>)> = Vec::new();
+        let mut used = BTreeMap::new();
+        for (lsn, change) in changes.iter().take(BATCH_CHANGES) {
+            let Change::Row(row) = change else { break };
+            let mapping = self.mapping(&row.relation, *lsn).map_err(|error| ApplyError::of_table(error, row))?;
+            let is_observed = mapping.as_ref().is_some_and(|own| own.is_observed);
+            if is_observed && !used.is_empty() {
+                break;
+            }
+            if let Some(mapping) = &mapping {
+                used.entry((mapping.table.id, row.operation as i16)).or_insert_with(|| (row, Arc::clone(mapping)));
+            }
+            rows.push((row, mapping));
+            if is_observed {
+                break;
+            }
+        }
+        if used.is_empty() {
+            return Ok(rows.len());
+        }
+        let mut locks = Vec::new();
+        for (row, mapping) in used.values() {
+            self.check(mapping, row.operation).map_err(|error| ApplyError::of_table(error, row))?;
+            locks.extend(self.catalog.with_partitions(mapping.table.id).iter().map(|own| (own.id, Mode::RowExclusive)));
+        }
+        locks.sort_by_key(|(id, _)| *id);
+        locks.dedup();
+        if !session.guard().block_on(Box::pin(session.try_enter(&locks, &self.catalog, LABEL)))?? {
+            return Ok(0);
+        }
+        let mut batch = Batch::begin(session, &locks)?;
+        let done = batch.apply(&rows)?;
+        self.missing_rows.0 += batch.finish()?;
+        Ok(done)
+    }
+
+    /// Fails if the subscription's owner, or a local publication, does not allow an operation on a table.
+    fn check(&self, mapping: &Mapping, operation: Operation) -> SqlResult<()> {
+        mapping::check_privileges(&self.catalog, &mapping.table, operation)?;
+        let mut tables = mapping.destinations.values().filter(|_| operation != Operation::Insert);
+        tables.try_for_each(|own| self.catalog.check_replica_identity(own.table(), operation))
+    }
+
+    /// Empties the tables that follow the stream. As in PostgreSQL, a remote CASCADE reaches no other local table.
+    fn truncate(
+        &mut self,
+        session: &mut Session,
+        relations: &[Arc<RemoteRelation>],
+        (lsn, restarts_identity): (Lsn, bool),
+    ) -> SqlResult<()> {
+        let (catalog, mut names) = (session.snapshot(), Vec::new());
+        for remote in relations {
+            let table = replication::subscription::local_table(&catalog, &remote.schema, &remote.name)?;
+            if self.tables.get(&table.id).is_some_and(|first| *first <= lsn) {
+                mapping::check_privileges(&catalog, table, Operation::Truncate)?;
+                let only = if table.family.partitioned_by.is_some() { "" } else { "ONLY " };
+                names.push(format!("{only}{}.{}", identifier(&table.schema), identifier(&table.name)));
+            }
+        }
+        if names.is_empty() {
+            return Ok(());
+        }
+        let sql = format!("TRUNCATE {}{}", names.join(", "), if restarts_identity { " RESTART IDENTITY" } else { "" });
+        gateway::thread::block_on(Box::pin(session.run_utility(&sql)))?.map(drop)
+    }
+}

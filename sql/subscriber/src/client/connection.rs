@@ -1,0 +1,197 @@
+//! The messages of a replication connection after its login (PostgreSQL manual, 55.2 and 55.4).
+
+use async_trait::async_trait;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use catalog::error::{SqlError, SqlResult, SqlState, sqlstate};
+use postgres_protocol::message::{
+    backend::{ErrorResponseBody, Header, Message},
+    frontend,
+};
+use replication::subscription::{Connection, TextRow};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio_postgres::fallible_iterator::FallibleIterator;
+
+use super::failure;
+
+/// The maximum length of a message, in bytes. An update has two rows, whose texts may be far longer than stored values.
+const MAX_MESSAGE_BYTES: usize = 256 << 20;
+/// The maximum number of bytes in the answer to a query. Those that a subscriber sends list tables or columns.
+const MAX_ANSWER_BYTES: usize = 256 << 20;
+/// The room for each read from the socket, in bytes.
+const READ_BYTES: usize = 128 << 10;
+/// The length of a message's type and length.
+const HEADER_BYTES: usize = 5;
+
+/// A TCP, TLS or Unix socket.
+pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+
+pub(super) struct ReplicationConnection {
+    socket: Box<dyn Socket>,
+    /// The bytes that are read and not yet taken.
+    input: BytesMut,
+    /// The major version that the server has reported.
+    pub version: u32,
+    /// Whether a stream of START_REPLICATION is running, rather than a COPY TO.
+    is_streaming: bool,
+}
+
+fn violation(why: impl std::fmt::Display) -> SqlError {
+    SqlError::new(SqlState::PROTOCOL_VIOLATION, format!("invalid message from the server: {why}"))
+}
+
+/// Converts an ErrorResponse.
+pub(super) fn server_error(body: &ErrorResponseBody) -> SqlError {
+    let field = |kind: u8| {
+        let found = body.fields().find(|field| Ok(field.type_() == kind)).ok().flatten();
+        found.map(|field| String::from_utf8_lossy(field.value_bytes()).into_owned())
+    };
+    let code = field(b'C').filter(|code| code.len() == 5 && code.bytes().all(|byte| byte.is_ascii_alphanumeric()));
+    let mut error =
+        SqlError::new(code.as_deref().map_or(SqlState::INTERNAL_ERROR, sqlstate), field(b'M').unwrap_or_default());
+    if let Some(detail) = field(b'D') {
+        error = error.with_detail(detail);
+    }
+    field(b'H').into_iter().fold(error, |error, hint| error.with_hint(hint))
+}
+
+impl ReplicationConnection {
+    pub fn new(socket: Box<dyn Socket>) -> Self {
+        ReplicationConnection { socket, input: BytesMut::new(), version: 0, is_streaming: false }
+    }
+
+    /// Sends the message that `encode` writes.
+    pub async fn write(&mut self, encode: impl FnOnce(&mut BytesMut) -> std::io::Result<()>) -> SqlResult<()> {
+        let mut message = BytesMut::new();
+        encode(&mut message).map_err(failure)?;
+        self.socket.write_all(&message).await.map_err(failure)?;
+        self.socket.flush().await.map_err(failure)
+    }
+
+    /// Returns the type and the whole length of the next message, if all of it is read.
+    fn peek(&self) -> SqlResult<Option<(u8, usize)>> {
+        let Some(header) = Header::parse(&self.input).map_err(violation)? else { return Ok(None) };
+        let length = header.len() as usize + 1;
+        if length > MAX_MESSAGE_BYTES {
+            let message = format!("the server has sent a message of more than {MAX_MESSAGE_BYTES} bytes");
+            return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        Ok((self.input.len() >= length).then_some((header.tag(), length)))
+    }
+
+    /// Waits until a whole message is read, and returns its type and length. Dropping the future loses nothing.
+    async fn fill(&mut self) -> SqlResult<(u8, usize)> {
+        loop {
+            if let Some(next) = self.peek()? {
+                return Ok(next);
+            }
+            self.input.reserve(READ_BYTES);
+            if self.socket.read_buf(&mut self.input).await.map_err(failure)? == 0 {
+                return Err(failure("server closed the connection unexpectedly"));
+            }
+        }
+    }
+
+    /// Takes the next message. Dropping the future loses nothing.
+    pub async fn read(&mut self) -> SqlResult<Message> {
+        self.fill().await?;
+        Message::parse(&mut self.input).map_err(violation)?.ok_or_else(|| violation("it is incomplete"))
+    }
+}
+
+#[async_trait]
+impl Connection for ReplicationConnection {
+    fn server_version(&self) -> u32 {
+        self.version
+    }
+
+    async fn query(&mut self, sql: &str) -> SqlResult<Vec<TextRow>> {
+        self.write(|message| frontend::query(sql, message)).await?;
+        let (mut rows, mut bytes, mut error) = (Vec::new(), 0, None::<SqlError>);
+        loop {
+            // A server that has sent a fatal error closes the connection.
+            let (tag, length) = self.fill().await.map_err(|lost| error.clone().unwrap_or(lost))?;
+            bytes += length;
+            if bytes > MAX_ANSWER_BYTES {
+                return Err(violation("the answer to a query is too long"));
+            }
+            // CopyOutResponse or CopyBothResponse.
+            if matches!(tag, b'H' | b'W') {
+                self.input.advance(length);
+                self.is_streaming = tag == b'W';
+                return Ok(rows);
+            }
+            match self.read().await? {
+                Message::DataRow(row) => {
+                    let text =
+                        |range: std::ops::Range<usize>| String::from_utf8_lossy(&row.buffer()[range]).into_owned();
+                    rows.push(row.ranges().map(|range| Ok(range.map(text))).collect::<TextRow>().map_err(violation)?);
+                }
+                Message::ErrorResponse(body) => error = Some(server_error(&body)),
+                Message::ReadyForQuery(_) => return error.map_or(Ok(rows), Err),
+                _ => {}
+            }
+        }
+    }
+
+    async fn receive(&mut self) -> SqlResult<Option<Vec<Bytes>>> {
+        loop {
+            self.fill().await?;
+            let mut contents = Vec::new();
+            while let Ok(Some((b'd', length))) = self.peek() {
+                contents.push(self.input.split_to(length).freeze().slice(HEADER_BYTES..));
+            }
+            if !contents.is_empty() {
+                return Ok(Some(contents));
+            }
+            match self.read().await? {
+                Message::ErrorResponse(body) => return Err(server_error(&body)),
+                Message::CopyDone | Message::CommandComplete(_) if self.is_streaming => return Ok(None),
+                Message::ReadyForQuery(_) => return Ok(None),
+                _ => {}
+            }
+        }
+    }
+
+    async fn send(&mut self, data: Bytes) -> SqlResult<()> {
+        self.write(|message| {
+            message.put_u8(b'd');
+            message.put_u32(data.len() as u32 + 4);
+            message.put_slice(&data);
+            Ok(())
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message(tag: u8, body: &[u8]) -> Vec<u8> {
+        [&[tag][..], &(body.len() as u32 + 4).to_be_bytes(), body].concat()
+    }
+
+    /// Returns a connection to a server that has sent `messages` and gone away.
+    async fn after(messages: &[Vec<u8>]) -> ReplicationConnection {
+        let (client, mut server) = tokio::io::duplex(1024);
+        server.write_all(&messages.concat()).await.unwrap();
+        ReplicationConnection::new(Box::new(client))
+    }
+
+    #[tokio::test]
+    async fn data_before_an_error_is_delivered() {
+        let mut connection =
+            after(&[message(b'd', b"a"), message(b'd', b"b"), message(b'E', b"C42704\0Mgone\0\0")]).await;
+        assert_eq!(connection.receive().await, Ok(Some(vec![Bytes::from("a"), Bytes::from("b")])));
+        assert_eq!(connection.receive().await, Err(SqlError::new(SqlState::UNDEFINED_OBJECT, "gone")));
+    }
+
+    #[tokio::test]
+    async fn a_copy_that_is_cut_off_does_not_end_normally() {
+        for rest in [message(b'c', b""), b"d\0\0\0\x09a".to_vec(), b"d\x7f\0\0\0".to_vec(), b"d\0\0\0\0".to_vec()] {
+            assert!(after(&[rest]).await.receive().await.is_err());
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Opens a replication connection: the choice of a host, TLS and authentication (PostgreSQL manual, 34.1.2 and 55.2.1).
+
+use std::{sync::Arc, time::Duration};
+
+use catalog::error::{SqlError, SqlResult};
+use postgres_protocol::{
+    authentication::{
+        md5_hash,
+        sasl::{ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256},
+    },
+    message::{backend::Message, frontend},
+};
+use replication::subscription::Connection;
+use rustix::net::sockopt;
+use sha2::{Digest, Sha256, Sha384, Sha512};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpStream, UnixStream},
+};
+use tokio_postgres::{
+    Config,
+    config::{self, Host, SslMode, SslNegotiation, TargetSessionAttrs},
+};
+use tokio_rustls::{
+    TlsConnector,
+    rustls::{ClientConfig, pki_types::ServerName},
+};
+
+use super::{
+    connection::{ReplicationConnection, Socket, server_error},
+    failure,
+};
+
+/// How long the login at one host may take, unless the connection string has `connect_timeout`.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+/// The idle time after which TCP probes the server, and the pause between the probes, unless the connection string asks
+/// for shorter ones. They end a wait for a first copy from a machine that has vanished.
+const KEEPALIVE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(5));
+const DEFAULT_PORT: u16 = 5432;
+const DEFAULT_USER: &str = "postgres";
+/// The SSLRequest message: its length, and the code 80877103.
+const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
+
+/// One of the servers that a connection string lists.
+struct Candidate<'a> {
+    config: &'a Config,
+    host: &'a Host,
+    /// The value of `hostaddr`, which replaces the lookup of the host's name.
+    address: Option<String>,
+    port: u16,
+}
+
+/// Logs in at the first host that accepts it. Fails with 08006 and each host's reason.
+pub(super) async fn connect(config: &Config, tls: Arc<ClientConfig>) -> SqlResult<ReplicationConnection> {
+    let limit = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
+    let (ports, mut reasons) = (config.get_ports(), Vec::new());
+    for (at, host) in config.get_hosts().iter().enumerate() {
+        let port = ports.get(at).or(ports.first()).copied().unwrap_or(DEFAULT_PORT);
+        let candidate =
+            Candidate { config, host, address: config.get_hostaddrs().get(at).map(|ip| ip.to_string()), port };
+        let error = match tokio::time::timeout(limit, candidate.connect(&tls)).await {
+            Ok(Ok(connection)) => return Ok(connection),
+            Ok(Err(error)) => error.message.clone(),
+            Err(_) => "timeout expired".to_owned(),
+        };
+        let name = match host {
+            Host::Tcp(name) => name.clone(),
+            Host::Unix(folder) => folder.display().to_string(),
+        };
+        reasons.push(format!("connection to server at \"{name}\", port {port} failed: {error}"));
+    }
+    Err(failure(reasons.join("; ")))
+}
+
+/// Returns the hash of a server's certificate that SCRAM binds the login to (RFC 5929, `tls-server-end-point`).
+fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    // The object identifiers are those of signatures by RSA and ECDSA.
+    Some(match parsed.signature_algorithm.algorithm.to_id_string().as_str() {
+        "1.2.840.113549.1.1.12" | "1.2.840.10045.4.3.3" => Sha384::digest(certificate).to_vec(),
+        "1.2.840.113549.1.1.13" | "1.2.840.10045.4.3.4" => Sha512::digest(certificate).to_vec(),
+        _ => Sha256::digest(certificate).to_vec(),
+    })
+}
+
+fn unexpected(message: Message) -> SqlError {
+    match message {
+        Message::ErrorResponse(body) => server_error(&body),
+        _ => failure("the server asks for an authentication method that is not supported"),
+    }
+}
+
+impl Candidate<'_> {
+    async fn connect(&self, tls: &Arc<ClientConfig>) -> SqlResult<ReplicationConnection> {
+        let mode = self.config.get_ssl_mode();
+        let mut has_tls = false;
+        let mut connection = match self.log_in((mode != SslMode::Disable).then_some(tls), &mut has_tls).await {
+            Err(error) if has_tls && mode == SslMode::Prefer => {
+                self.log_in(None, &mut has_tls).await.map_err(|_| error)?
+            }
+            outcome => outcome?,
+        };
+        let (wanted, why) = match self.config.get_target_session_attrs() {
+            TargetSessionAttrs::ReadWrite => ("off", "session is read-only"),
+            TargetSessionAttrs::ReadOnly => ("on", "session is not read-only"),
+            _ => return Ok(connection),
+        };
+        let rows = connection.query("SHOW transaction_read_only").await?;
+        if rows.concat() == [Some(wanted.to_owned())] { Ok(connection) } else { Err(failure(why)) }
+    }
+
+    /// Opens the socket, with TLS if `tls` is given and the server agrees. Returns it with the hash of the server's
+    /// certificate. Sets `has_tls` once the handshake begins.
+    async fn open(
+        &self,
+        tls: Option<&Arc<ClientConfig>>,
+        has_tls: &mut bool,
+    ) -> SqlResult<(Box<dyn Socket>, Option<Vec<u8>>)> {
+        let name = match self.host {
+            Host::Tcp(name) => name,
+            Host::Unix(folder) => {
+                let socket =
+                    UnixStream::connect(folder.join(format!(".s.PGSQL.{}", self.port))).await.map_err(failure)?;
+                return Ok((Box::new(socket), None));
+            }
+        };
+        let mut socket =
+            TcpStream::connect((self.address.as_deref().unwrap_or(name), self.port)).await.map_err(failure)?;
+        socket.set_nodelay(true).map_err(failure)?;
+        if self.config.get_keepalives() {
+            let idle = self.config.get_keepalives_idle().min(KEEPALIVE.0);
+            let interval = self.config.get_keepalives_interval().map_or(KEEPALIVE.1, |own| own.min(KEEPALIVE.1));
+            sockopt::set_socket_keepalive(&socket, true).map_err(failure)?;
+            sockopt::set_tcp_keepidle(&socket, idle).map_err(failure)?;
+            sockopt::set_tcp_keepintvl(&socket, interval).map_err(failure)?;
+        }
+        let Some(tls) = tls else { return Ok((Box::new(socket), None)) };
+        if self.config.get_ssl_negotiation() != SslNegotiation::Direct {
+            socket.write_all(&SSL_REQUEST).await.map_err(failure)?;
+            match socket.read_u8().await.map_err(failure)? {
+                b'S' => {}
+                b'N' if self.config.get_ssl_mode() == SslMode::Prefer => return Ok((Box::new(socket), None)),
+                _ => return Err(failure("server does not support SSL, but SSL was required")),
+            }
+        }
+        *has_tls = true;
+        let name = ServerName::try_from(name.clone()).map_err(failure)?;
+        let socket = TlsConnector::from(Arc::clone(tls)).connect(name, socket).await.map_err(failure)?;
+        let hash = socket.get_ref().1.peer_certificates().and_then(|chain| end_point(chain.first()?));
+        Ok((Box::new(socket), hash))
+    }
+
+    async fn log_in(&self, tls: Option<&Arc<ClientConfig>>, has_tls: &mut bool) -> SqlResult<ReplicationConnection> {
+        let (socket, hash) = self.open(tls, has_tls).await?;
+        let mut connection = ReplicationConnection::new(socket);
+        let user = self.config.get_user().unwrap_or(DEFAULT_USER);
+        let mut parameters = vec![
+            ("user", user),
+            ("database", self.config.get_dbname().unwrap_or(user)),
+            ("replication", "database"),
+            ("client_encoding", "UTF8"),
+        ];
+        parameters.extend(self.config.get_application_name().map(|name| ("application_name", name)));
+        parameters.extend(self.config.get_options().map(|options| ("options", options)));
+        connection.write(|message| frontend::startup_message(parameters, message)).await?;
+        self.authenticate(&mut connection, user, hash).await?;
+        loop {
+            match connection.read().await? {
+                Message::ParameterStatus(status) if status.name().is_ok_and(|name| name == "server_version") => {
+                    let major = status.value().ok().and_then(|text| text.split(|c: char| !c.is_ascii_digit()).next());
+                    connection.version = major.and_then(|digits| digits.parse().ok()).unwrap_or(0);
+                }
+                Message::ErrorResponse(body) => return Err(server_error(&body)),
+                Message::ReadyForQuery(_) => return Ok(connection),
+                _ => {}
+            }
+        }
+    }
+
+    /// Answers the server's request for a password. Channel binding is used only if the connection string requires it.
+    async fn authenticate(
+        &self,
+        connection: &mut ReplicationConnection,
+        user: &str,
+        hash: Option<Vec<u8>>,
+    ) -> SqlResult<()> {
+        let password = || self.config.get_password().ok_or_else(|| failure("no password supplied"));
+        let must_bind = self.config.get_channel_binding() == config::ChannelBinding::Require;
+        let unbound = || failure("channel binding is required, but the server does not use it");
+        match connection.read().await? {
+            Message::AuthenticationSasl(_) => {
+                let (mechanism, binding) = match must_bind {
+                    true => (SCRAM_SHA_256_PLUS, ChannelBinding::tls_server_end_point(hash.ok_or_else(unbound)?)),
+                    false => (SCRAM_SHA_256, ChannelBinding::unsupported()),
+                };
+                scram(connection, mechanism, ScramSha256::new(password()?, binding)).await?;
+            }
+            Message::ErrorResponse(body) => return Err(server_error(&body)),
+            _ if must_bind => return Err(unbound()),
+            Message::AuthenticationOk => return Ok(()),
+            Message::AuthenticationCleartextPassword => {
+                let password = password()?;
+                connection.write(|message| frontend::password_message(password, message)).await?;
+            }
+            Message::AuthenticationMd5Password(request) => {
+                let hashed = md5_hash(user.as_bytes(), password()?, request.salt());
+                connection.write(|message| frontend::password_message(hashed.as_bytes(), message)).await?;
+            }
+            other => return Err(unexpected(other)),
+        }
+        match connection.read().await? {
+            Message::AuthenticationOk => Ok(()),
+            other => Err(unexpected(other)),
+        }
+    }
+}
+
+async fn scram(connection: &mut ReplicationConnection, mechanism: &str, mut exchange: ScramSha256) -> SqlResult<()> {
+    connection.write(|message| frontend::sasl_initial_response(mechanism, exchange.message(), message)).await?;
+    match connection.read().await? {
+        Message::AuthenticationSaslContinue(challenge) => exchange.update(challenge.data()).map_err(failure)?,
+        other => return Err(unexpected(other)),
+    }
+    connection.write(|message| frontend::sasl_response(exchange.message(), message)).await?;
+    match connection.read().await? {
+        Message::AuthenticationSaslFinal(proof) => exchange.finish(proof.data()).map_err(failure),
+        other => Err(unexpected(other)),
+    }
+}

@@ -1,0 +1,37 @@
+//! The sockets of subscriptions: replication connections to publishers.
+//!
+//! `tokio-postgres` has no replication mode, and the client of `pgwire` tries only one host. So this module frames the
+//! messages itself, with the encoders and the authentication of `postgres-protocol`.
+
+mod connection;
+mod login;
+
+use async_trait::async_trait;
+use catalog::error::{SqlError, SqlResult, SqlState};
+use replication::subscription::{Connection, Connector};
+use tools::postgres_client::ConnectionString;
+
+/// Opens replication connections over TCP or Unix sockets.
+pub struct Publishers;
+
+/// Returns error 08006, for a connection that cannot be made or is lost.
+fn failure(why: impl std::fmt::Display) -> SqlError {
+    SqlError::new(SqlState::CONNECTION_FAILURE, format!("{why:#}"))
+}
+
+#[async_trait]
+impl Connector for Publishers {
+    fn check(&self, connection_string: &str) -> SqlResult<()> {
+        let parsed = ConnectionString::parse(connection_string);
+        parsed.map(drop).map_err(|error| SqlError::syntax(format!("invalid connection string syntax: {error:#}")))
+    }
+
+    async fn connect(&self, connection_string: &str, application_name: &str) -> SqlResult<Box<dyn Connection>> {
+        let options = ConnectionString::parse(connection_string).map_err(failure)?;
+        let (mut config, tls) = (options.config().map_err(failure)?, options.tls().map_err(failure)?);
+        if config.get_application_name().is_none() {
+            config.application_name(application_name);
+        }
+        Ok(Box::new(login::connect(&config, tls).await?))
+    }
+}

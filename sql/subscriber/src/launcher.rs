@@ -1,0 +1,156 @@
+//! Starts and stops the subscription workers of one node. Every node tries to run every enabled subscription, and the
+//! one that gets the subscription's origin does.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use catalog::{Database, Object, error::SqlResult, subscription::origin_name};
+use futures::{FutureExt, channel::oneshot, future::BoxFuture};
+use gateway::{Gateway, cancel::CancelToken, config::Startup, thread};
+use replication::{
+    slots::presence::is_silent,
+    subscription::{
+        self,
+        origin::{self, Holder, Origin},
+        state,
+    },
+};
+use session::SqlNode;
+use session::session::Session;
+use system::cluster::subscriptions::{self, SubscriptionStatus};
+
+use super::worker::Worker;
+
+/// How often a node looks for subscriptions whose worker has ended. A change of the catalog is noticed at once.
+const POLL: Duration = Duration::from_millis(500);
+/// The pause before a new worker starts after a lost connection or the like.
+const TRANSIENT_PAUSE: Duration = Duration::from_millis(500);
+/// The pause before a new worker starts after a conflict: PostgreSQL's `wal_retrieve_retry_interval`.
+const FAILURE_PAUSE: Duration = Duration::from_secs(5);
+/// The settings of a worker's session, whatever the defaults of its role and database are.
+const SETTINGS: [(&str, &str); 10] = [
+    ("role", "none"),
+    ("session_replication_role", "replica"),
+    ("search_path", ""),
+    ("client_encoding", "UTF8"),
+    ("datestyle", "ISO"),
+    ("intervalstyle", "postgres"),
+    ("default_transaction_isolation", "read committed"),
+    ("default_transaction_read_only", "off"),
+    ("statement_timeout", "0"),
+    ("lock_timeout", "0"),
+];
+
+/// An enabled subscription. A worker runs for as long as all of this stays the same.
+#[derive(Clone, PartialEq, Eq)]
+struct Assignment {
+    database: Database,
+    object: Object,
+    owner: u32,
+}
+
+/// A worker on this node.
+struct RunningWorker {
+    assignment: Assignment,
+    cancel: CancelToken,
+    /// Completes when the worker has ended.
+    ended: oneshot::Receiver<()>,
+}
+
+/// Runs this node's share of the subscription workers. Ends them and returns once `is_serving` returns `false`.
+/// While the node is cut off, it runs none.
+pub fn run(node: Arc<SqlNode>, is_serving: impl Fn() -> bool + Send + 'static) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let gateway = node.gateway();
+        let Ok(catalog) = gateway.leased_catalog().cloned() else { return };
+        let mut workers = BTreeMap::<u32, RunningWorker>::new();
+        loop {
+            let (version, goes_on) = (catalog.current_version(), is_serving());
+            let wanted = if goes_on && gateway.check_connected().is_ok() { assignments(gateway) } else { Vec::new() };
+            workers.retain(|_, worker| worker.ended.try_recv() == Ok(None));
+            for worker in workers.values().filter(|worker| !wanted.contains(&worker.assignment)) {
+                worker.cancel.terminate(catalog::error::SqlError::terminated());
+            }
+            if !goes_on {
+                return;
+            }
+            for assignment in wanted {
+                if workers.contains_key(&assignment.object.id) {
+                    continue;
+                }
+                match try_start(&node, &assignment).await {
+                    Ok(started) => workers.extend(started.map(|worker| (assignment.object.id, worker))),
+                    Err(error) => {
+                        tracing::info!(subscription = assignment.object.name, %error, "no worker was started")
+                    }
+                }
+            }
+            let pause = gateway.config().clock.sleep(POLL);
+            futures::future::select(catalog.reached(version + 1).boxed(), pause).await;
+        }
+    })
+}
+
+fn assignments(gateway: &Gateway) -> Vec<Assignment> {
+    let mut all = Vec::new();
+    for database in subscription::databases(&gateway.known_catalog()) {
+        let catalog = gateway.known_database(database.id);
+        all.extend(catalog.subscriptions().filter(|(_, own)| own.enabled).map(|(object, _)| Assignment {
+            database: database.clone(),
+            object: Arc::clone(object),
+            owner: catalog.subscription_owner(object),
+        }));
+    }
+    all
+}
+
+/// Returns a subscription's origin and its former holder, if no session holds it and no pause is due.
+async fn free_origin(gateway: &Gateway, object: &Object) -> SqlResult<Option<(Origin, Option<Holder>)>> {
+    let txn = gateway.client().begin().await?;
+    let Some(origin) = origin::find(&txn, &origin_name(object.id)).await? else { return Ok(None) };
+    let former = origin.progress(&txn).await?.and_then(|progress| progress.holder);
+    // A session that has ended on another live node is left for that node to find, which needs no request.
+    let is_held = match former {
+        Some(holder) if holder.gateway == gateway.id() => gateway.backends().count(|own| own.pid == holder.pid) > 0,
+        // The origin fences all commits of a former worker, so a silent node's lease need not have ended.
+        Some(holder) => {
+            gateway.config().pd.gateway_alive(holder.gateway).await?
+                && !is_silent(gateway.client(), holder.store).await?
+        }
+        None => false,
+    };
+    if is_held {
+        return Ok(None);
+    }
+    let failure = state::report(&txn, object.id).await?.failure.filter(|failure| failure.version == object.version);
+    let is_pausing = failure.is_some_and(|failure| {
+        let pause = if failure.is_transient { TRANSIENT_PAUSE } else { FAILURE_PAUSE };
+        Duration::from_micros(gateway.now_us().abs_diff(failure.time_us)) < pause
+    });
+    Ok((!is_pausing).then_some((origin, former)))
+}
+
+/// Starts a worker if the subscription's origin is free.
+async fn try_start(node: &Arc<SqlNode>, assignment: &Assignment) -> SqlResult<Option<RunningWorker>> {
+    let (Assignment { database, object, owner }, gateway) = (assignment, node.gateway());
+    let Some((origin, former)) = free_origin(gateway, object).await? else { return Ok(None) };
+    let startup = Startup {
+        user: gateway.known_catalog().roles().name_of(*owner),
+        database: database.name.clone(),
+        parameters: vec![("application_name".to_owned(), object.name.clone())],
+        is_subscription_worker: true,
+        ..Startup::default()
+    };
+    let catalog = Arc::clone(gateway.leased_catalog()?);
+    let mut session = Session::new(Arc::clone(node), catalog, (&startup, *owner, database.clone()))?;
+    for (name, value) in SETTINGS {
+        session.apply_setting(name, Some(value), false)?;
+    }
+    let (cancel, (end, ended)) = (session.cancel_token(), oneshot::channel::<()>());
+    let worker = Worker::new(session, Arc::clone(object));
+    let running = async move {
+        thread::drive(worker.run(origin, former).boxed()).await;
+        drop(end);
+    };
+    gateway.config().spawn.spawn(running.boxed());
+    Ok(Some(RunningWorker { assignment: assignment.clone(), cancel, ended }))
+}

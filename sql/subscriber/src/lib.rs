@@ -1,0 +1,26 @@
+//! Subscriptions (PostgreSQL manual, chapter 31): following the tables of PostgreSQL or of another FlareDB cluster.
+//!
+//! ```text
+//!   launcher (each node) ─► worker (one node; holds the origin) ─► first copy of each new table ─► stream ─► apply
+//! ```
+//!
+//! The catalog has what DDL sets. [`replication::subscription`] has the rest of the stored state, and the protocol.
+//! The statements about subscriptions and the functions of replication origins are in `session`.
+//!
+//! | file | |
+//! | --- | --- |
+//! | [`client`] | the sockets and logins of connections to publishers |
+//! | `launcher` | starts and stops this node's workers |
+//! | `worker`, `table_copy` | a worker's life: copies, stream, commits, reports |
+//! | `mapping` | how a remote table's columns and rows correspond to a local table's |
+//! | `apply`, `batch` | writing remote changes to local tables |
+
+mod apply;
+mod batch;
+pub mod client;
+mod launcher;
+mod mapping;
+mod table_copy;
+mod worker;
+
+pub use launcher::run;

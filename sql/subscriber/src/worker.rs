@@ -1,0 +1,408 @@
+//! The worker of a subscription: a session that holds the origin, copies new tables, and applies the stream.
+//!
+//! A commit costs a round of Raft, so the remote transactions that have arrived share a local one. If that fails, they
+//! are halved until the failing one is found, and all before it are committed.
+
+use std::{collections::BTreeMap, ops::Range, time::Duration};
+
+use catalog::{
+    Object,
+    error::{SqlError, SqlResult, SqlState},
+    object::properties::Subscription,
+    subscription::origin_name,
+};
+use futures::FutureExt;
+use gateway::{cancel::CancelToken, thread};
+use kv::Instant;
+use pg::ddl::{SubscriptionAction, SubscriptionStatement};
+use replication::{
+    Lsn,
+    subscription::{
+        origin::{Holder, Origin},
+        publisher::Publisher,
+        state::{self, Activity, Failure, Report, TablePhase, TableState},
+        stream::{RemoteTransaction, Stream, status_update},
+    },
+};
+use session::session::{Session, utility::command::SchemaStatement};
+
+use super::{
+    apply::{Applier, LABEL},
+    batch::ApplyError,
+};
+
+/// How often a worker stores a changed position, and asks an idle publisher for a keepalive.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a worker reports while its position stays the same.
+const IDLE_REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a publisher may stay silent before the worker connects again: PostgreSQL's `wal_receiver_timeout`.
+const SILENCE_LIMIT: Duration = Duration::from_secs(60);
+/// The shortest time for which the other tables are followed before a failed first copy is tried again.
+const COPY_RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// An error that ends a worker or a table's first copy, with what the worker was doing.
+pub(crate) struct WorkerError {
+    pub error: SqlError,
+    /// The line of CONTEXT; empty if there is none.
+    pub context: String,
+    /// The commit LSN of the remote transaction that could not be applied; zero for another error.
+    pub lsn: Lsn,
+}
+
+impl From<SqlError> for WorkerError {
+    fn from(error: SqlError) -> Self {
+        WorkerError { error, context: String::new(), lsn: Lsn::default() }
+    }
+}
+
+/// Returns whether an error comes from a connection, a node or a concurrent transaction rather than from the data, so
+/// that a new attempt is likely to succeed.
+pub(crate) fn is_transient(error: &SqlError) -> bool {
+    let state = error.sqlstate;
+    (matches!(state.0.get(..2), Some("08" | "40" | "57")) && state != SqlState::PROTOCOL_VIOLATION)
+        || [SqlState::OBJECT_IN_USE, SqlState::TOO_MANY_CONNECTIONS].contains(&state)
+}
+
+/// Waits for the publisher, unless the session is cancelled or terminated first.
+pub(crate) async fn interruptible<T>(cancel: &CancelToken, work: impl Future<Output = SqlResult<T>>) -> SqlResult<T> {
+    tokio::select! {
+        biased;
+        error = cancel.cancelled() => Err(error),
+        done = work => done,
+    }
+}
+
+pub(crate) struct Worker {
+    pub session: Session,
+    pub cancel: CancelToken,
+    /// The subscription's descriptor. The worker ends when the catalog has another.
+    pub object: Object,
+    pub parameters: Subscription,
+    pub tables: BTreeMap<u32, TableState>,
+    pub activity: Activity,
+    applier: Applier,
+    /// When the worker has last reported, and the position at that time.
+    reported: (Instant, u64),
+}
+
+impl Worker {
+    pub fn new(session: Session, object: Object) -> Self {
+        Worker {
+            cancel: session.cancel_token(),
+            parameters: object.subscription().cloned().unwrap_or_default(),
+            object,
+            tables: BTreeMap::new(),
+            activity: Activity::default(),
+            applier: Applier::default(),
+            reported: (session.gateway().config().clock.now(), 0),
+            session,
+        }
+    }
+
+    /// Takes the origin from its `former` holder, and works until an error or the session's termination. Does nothing
+    /// if another node gets the origin first.
+    pub async fn run(mut self, origin: Origin, former: Option<Holder>) {
+        let (client, holder) = (self.session.gateway().client().clone(), self.session.holder());
+        let Ok(progress) = origin.change(&client, former, |progress| progress.holder = Some(holder)).await else {
+            return;
+        };
+        self.session.set_worker_origin(Some(origin.clone()));
+        tracing::info!(subscription = self.object.name, "the worker of a subscription has started");
+        let result = self.replicate(&origin, Lsn(progress.remote_lsn)).boxed().await;
+        self.session.abort();
+        self.activity.pid = 0;
+        let reported = match result {
+            Err(failed) if self.cancel.check_terminated().is_ok() => self.fail(failed, false).boxed().await,
+            _ => self.report(|_| {}).await,
+        };
+        if let Err(error) = reported.and(origin.release(&client, holder).await) {
+            tracing::info!(subscription = self.object.name, %error, "the end of a worker was not recorded");
+        }
+        self.session.set_worker_origin(None);
+        self.session.close().await;
+    }
+
+    fn now(&self) -> Instant {
+        self.session.gateway().config().clock.now()
+    }
+
+    pub async fn connect(&mut self) -> SqlResult<Publisher> {
+        let connector = self.session.node().publishers().cloned();
+        let connecting = Publisher::connect(connector.as_deref(), &self.parameters.connection, &self.object.name);
+        interruptible(&self.cancel, connecting).await
+    }
+
+    /// Copies the tables that need it, and follows the stream from `start`. Returns only to try a failed copy again.
+    async fn replicate(&mut self, origin: &Origin, start: Lsn) -> Result<(), WorkerError> {
+        let txn = self.session.gateway().client().begin().await.map_err(SqlError::from)?;
+        let (states, earlier) =
+            (state::tables(&txn, self.object.id).await?, state::report(&txn, self.object.id).await?);
+        drop(txn);
+        self.tables = states.into_iter().map(|state| (state.table, state)).collect();
+        self.activity = Activity { pid: self.session.backend().pid, copied_table: 0, sent_us: 0, ..earlier.activity };
+        self.activity.position = start.0;
+        origin.check_timeline(self.session.gateway().client()).await?;
+        let mut publisher = self.connect().await?;
+        self.report(|report| _ = report.failure.take_if(|failure| failure.is_transient)).await?;
+        let began = self.now();
+        let has_all = self.copy_tables(&mut publisher).await?;
+        let retry_at = (!has_all).then(|| self.now() + COPY_RETRY_PAUSE.max(self.now().since(began)));
+        let copied = self.tables.values().filter(|state| !state.awaits_copy());
+        self.applier = Applier::new(copied.map(|state| (state.table, Lsn(state.copied_lsn))).collect());
+        let slot = self.parameters.slot_name.clone().unwrap_or_default();
+        let sender_pid = interruptible(&self.cancel, publisher.replace_sender(&slot, self.activity.sender_pid)).await?;
+        interruptible(&self.cancel, publisher.start_stream(&slot, start, &self.parameters.publications)).await?;
+        self.activity.sender_pid = sender_pid;
+        self.report(|_| {}).await?;
+        self.follow(&mut publisher, Stream::new(start), retry_at).await
+    }
+
+    /// Applies the stream until `retry_at`, the time to try a failed copy again.
+    async fn follow(
+        &mut self,
+        publisher: &mut Publisher,
+        mut stream: Stream,
+        retry_at: Option<Instant>,
+    ) -> Result<(), WorkerError> {
+        let (mut heard, mut answered) = (self.now(), self.now());
+        self.reported = (heard, 0);
+        while stream.is_in_transaction() || retry_at.is_none_or(|time| self.now() < time) {
+            let received = self.receive(publisher, &mut stream).await;
+            let (transactions, is_silent) = (stream.take(), received == Ok(false));
+            if !is_silent {
+                (self.activity.sent_us, self.activity.received_us) = (stream.sent_us, self.session.gateway().now_us());
+            }
+            // The transactions that have arrived before an error are applied, so that the next stream starts at it.
+            self.apply(&transactions).await?;
+            received?;
+            self.measure_lag(transactions.last(), !is_silent && !stream.is_in_transaction());
+            let now = self.now();
+            heard = if is_silent { heard } else { now };
+            if now.since(heard) > SILENCE_LIMIT {
+                let message = "terminating logical replication worker due to timeout";
+                return Err(SqlError::new(SqlState::CONNECTION_FAILURE, message).into());
+            }
+            let has_moved = std::mem::replace(&mut self.activity.position, stream.position.0) != stream.position.0;
+            if std::mem::take(&mut stream.wants_reply)
+                || has_moved
+                || is_silent
+                || now.since(answered) > REPORT_INTERVAL
+            {
+                let update = status_update(stream.position, self.session.gateway().now_us(), is_silent);
+                interruptible(&self.cancel, publisher.connection.send(update)).await?;
+                answered = now;
+            }
+            if !self.session.has_open_transaction() {
+                self.mark_ready_tables().await?;
+                self.session.take_notices();
+                self.session.rest();
+            }
+            if let Err(error) = self.report_progress(retry_at.is_none()).await {
+                tracing::info!(subscription = self.object.name, %error, "the progress of a worker was not recorded");
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for messages, and then takes all that have arrived and fit. Returns `false` if none has come for a while.
+    async fn receive(&mut self, publisher: &mut Publisher, stream: &mut Stream) -> SqlResult<bool> {
+        let pause = self.session.gateway().config().clock.sleep(REPORT_INTERVAL);
+        let mut messages = tokio::select! {
+            biased;
+            messages = interruptible(&self.cancel, publisher.connection.receive()) => messages?,
+            () = pause => return Ok(false),
+        };
+        loop {
+            let ended = || SqlError::new(SqlState::CONNECTION_FAILURE, "data stream from publisher has ended");
+            messages.ok_or_else(ended)?.into_iter().try_for_each(|message| stream.push(message))?;
+            let more = if stream.is_full() { None } else { publisher.connection.receive().now_or_never() };
+            let Some(more) = more else { return Ok(true) };
+            messages = more?;
+        }
+    }
+
+    /// Takes the lag from the last applied transaction. If there is none, `is_idle` means that a keepalive has come.
+    fn measure_lag(&mut self, applied: Option<&RemoteTransaction>, is_idle: bool) {
+        let (activity, now_us) = (&mut self.activity, self.session.gateway().now_us());
+        match applied {
+            Some(last) => (activity.lag_us, activity.measured_us) = (now_us.saturating_sub(last.commit_us), now_us),
+            None if is_idle => (activity.lag_us, activity.measured_us) = (0, now_us),
+            None => {}
+        }
+    }
+
+    /// Applies remote transactions in order, and commits those that are complete.
+    async fn apply(&mut self, transactions: &[RemoteTransaction]) -> Result<(), WorkerError> {
+        let mut rest = transactions;
+        while !rest.is_empty() {
+            thread::enter().await?;
+            let count = self.group_size(rest);
+            let mut groups: Vec<Range<usize>> = Vec::from_iter(std::iter::once(0..count));
+            while let Some(group) = groups.pop() {
+                let Err(failed) = self.apply_group(&rest[group.clone()]).await else { continue };
+                self.session.abort();
+                if group.len() == 1 || is_transient(&failed.error) {
+                    return Err(self.in_transaction(failed, &rest[group.start]));
+                }
+                let middle = group.start + group.len() / 2;
+                groups.extend([middle..group.end, group.start..middle]);
+            }
+            rest = &rest[count..];
+        }
+        Ok(())
+    }
+
+    /// Returns how many of `transactions`, from the first on, may share a local transaction.
+    fn group_size(&mut self, transactions: &[RemoteTransaction]) -> usize {
+        let shares = |own: &&RemoteTransaction| self.applier.may_share_transaction(&self.session, own);
+        if self.parameters.skip_lsn == 0 { transactions.iter().take_while(shares).count().max(1) } else { 1 }
+    }
+
+    /// Applies remote transactions in one local one, and commits it unless the last of them has further parts.
+    async fn apply_group(&mut self, group: &[RemoteTransaction]) -> Result<(), ApplyError> {
+        let Some(last) = group.last() else { return Ok(()) };
+        self.session.begin_statement(LABEL)?;
+        self.session.open(true)?;
+        let skip_lsn = Lsn(self.parameters.skip_lsn);
+        if last.commit_lsn != skip_lsn {
+            self.applier.apply(&mut self.session, group)?;
+        }
+        let Some(end_lsn) = last.end_lsn else { return Ok(()) };
+        if skip_lsn != Lsn::default() {
+            let (subscription, found) = (&self.object.name, last.commit_lsn);
+            tracing::warn!(subscription, %skip_lsn, %found, is_skipped = found == skip_lsn, "the LSN to skip is cleared");
+            self.alter(SubscriptionAction::Skip(None), false).await?;
+        }
+        self.commit(end_lsn).await?;
+        self.applier.count_committed();
+        Ok(())
+    }
+
+    /// Names the remote transaction in which an error has occurred.
+    fn in_transaction(&self, failed: ApplyError, transaction: &RemoteTransaction) -> WorkerError {
+        let (ApplyError { error, change }, RemoteTransaction { xid, commit_lsn, .. }) = (failed, transaction);
+        if is_transient(&error) {
+            return error.into();
+        }
+        let (origin, change) = (origin_name(self.object.id), change.unwrap_or_default());
+        let context = format!(
+            "processing remote data for replication origin \"{origin}\"{change} in transaction {xid}, finished at {commit_lsn}"
+        );
+        WorkerError { error, context, lsn: *commit_lsn }
+    }
+
+    /// Fails with 57P01, and terminates the session, if the subscription has changed since the worker began.
+    pub fn check_current(&self) -> SqlResult<()> {
+        let catalog = self.session.gateway().known_database(self.session.backend().database.id);
+        if catalog.object(self.object.id).is_none_or(|now| now.version != self.object.version) {
+            self.cancel.terminate(SqlError::terminated());
+        }
+        self.cancel.check()
+    }
+
+    /// Commits the open transaction, and with it the origin's new position `end_lsn`, unless that is zero.
+    async fn commit(&mut self, end_lsn: Lsn) -> SqlResult<()> {
+        self.check_current()?;
+        self.session.commit_at_origin(end_lsn).await
+    }
+
+    /// Alters the worker's own subscription.
+    async fn alter(&mut self, action: SubscriptionAction, single: bool) -> SqlResult<()> {
+        self.check_current()?;
+        let statement = SubscriptionStatement { name: self.object.name.clone(), action };
+        self.session.schema_change(SchemaStatement::Subscription(&statement, None), single).boxed().await.map(drop)
+    }
+
+    /// Stores new states of tables in a transaction of their own.
+    pub async fn set_states(&mut self, states: &[TableState]) -> SqlResult<()> {
+        self.session.open(true)?;
+        state::update_tables(&self.session.txn().await?, self.object.id, states).await?;
+        self.commit(Lsn::default()).await?;
+        self.tables.extend(states.iter().map(|state| (state.table, *state)));
+        Ok(())
+    }
+
+    /// Marks the tables as ready whose first copy the stream has reached.
+    async fn mark_ready_tables(&mut self) -> SqlResult<()> {
+        let position = self.activity.position;
+        let reached =
+            self.tables.values().filter(|own| own.phase() == TablePhase::Copied && own.copied_lsn <= position);
+        let ready = Vec::from_iter(reached.map(|own| TableState::new(own.table, TablePhase::Ready, own.copied_lsn)));
+        if ready.is_empty() { Ok(()) } else { self.set_states(&ready).await }
+    }
+
+    /// Reports the position if that is due. With `has_all_tables`, an earlier error that the worker has got past is
+    /// cleared.
+    async fn report_progress(&mut self, has_all_tables: bool) -> SqlResult<()> {
+        let ((time, reported), position) = (self.reported, self.activity.position);
+        let interval = if reported == position { IDLE_REPORT_INTERVAL } else { REPORT_INTERVAL };
+        if self.now().since(time) < interval {
+            return Ok(());
+        }
+        let is_past = move |failure: &mut Failure| has_all_tables && (failure.lsn == 0 || failure.lsn < position);
+        self.report(|report| _ = report.failure.take_if(is_past)).await
+    }
+
+    /// Stores the worker's activity, and makes another change to the subscription's report.
+    pub async fn report(&mut self, change: impl FnOnce(&mut Report)) -> SqlResult<()> {
+        let (client, activity) = (self.session.gateway().client().clone(), self.activity);
+        let missing_rows = self.applier.take_missing_rows();
+        if missing_rows > 0 {
+            tracing::warn!(
+                subscription = self.object.name,
+                missing_rows,
+                "rows to be updated or deleted were not found"
+            );
+        }
+        self.reported = (self.now(), activity.position);
+        let update = |report: &mut Report| {
+            (report.activity, report.missing_rows) = (activity, report.missing_rows + missing_rows);
+            change(report);
+        };
+        state::update_report(&client, self.object.id, update).await
+    }
+
+    /// Logs and stores an error, which is that of a first copy if `is_of_copy`. If the subscription asks for that, the
+    /// error disables it, and the worker's session is terminated.
+    pub async fn fail(&mut self, WorkerError { error, context, lsn }: WorkerError, is_of_copy: bool) -> SqlResult<()> {
+        let lines = |parts: [Option<&str>; 2]| {
+            Vec::from_iter(parts.into_iter().flatten().filter(|part| !part.is_empty())).join("\n")
+        };
+        let failure = Failure {
+            sqlstate: error.sqlstate.0.to_owned(),
+            message: error.message.clone(),
+            detail: lines([error.detail.as_deref(), error.hint.as_deref()]),
+            context: lines([error.place.as_deref(), Some(&context)]),
+            lsn: lsn.0,
+            time_us: self.session.gateway().now_us(),
+            is_transient: is_transient(&error),
+            version: self.object.version,
+        };
+        let (subscription, Failure { sqlstate, detail, context, .. }) = (&self.object.name, &failure);
+        match failure.is_transient {
+            true => {
+                tracing::warn!(subscription, sqlstate, error = failure.message, detail, "a subscription is interrupted")
+            }
+            false => tracing::error!(
+                subscription,
+                sqlstate,
+                error = failure.message,
+                detail,
+                context,
+                "a subscription has failed"
+            ),
+        }
+        let disables = self.parameters.disable_on_error && !failure.is_transient;
+        self.report(|report| {
+            *(if is_of_copy { &mut report.copy_errors } else { &mut report.apply_errors }) += 1;
+            report.failure = Some(failure);
+        })
+        .await?;
+        if disables {
+            self.alter(SubscriptionAction::Enable(false), true).await?;
+            tracing::warn!(subscription = self.object.name, "a subscription has been disabled because of an error");
+            self.cancel.terminate(SqlError::terminated());
+        }
+        Ok(())
+    }
+}

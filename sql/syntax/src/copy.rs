@@ -1,0 +1,353 @@
+//! Parses COPY statements and validates their options, by the rules of PostgreSQL 15. Pure logic, without I/O.
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use pg::{
+    Encoding,
+    copy::{CopyOptionValue, RawCopyOption},
+};
+
+/// COPY … FROM STDIN or TO STDOUT.
+#[derive(Clone, Debug)]
+pub struct CopyStatement {
+    /// The table or query, the columns, and the direction.
+    pub what: pg::Copy,
+    /// The data format and its options, such as the delimiter and the NULL string.
+    pub layout: Layout,
+}
+
+impl CopyStatement {
+    /// Returns this statement with the encoding that its data has for this client. The binary format ignores the
+    /// option ENCODING, as in PostgreSQL.
+    pub fn for_client(&self, client_encoding: Encoding) -> Self {
+        let given = self.layout.encoding.filter(|_| self.layout.kind != Kind::Binary);
+        let layout = Layout { encoding: given.or(Some(client_encoding)), ..self.layout.clone() };
+        CopyStatement { what: self.what.clone(), layout }
+    }
+}
+
+/// The format of COPY data, with all options resolved.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Layout {
+    /// Text, CSV or binary.
+    pub kind: Kind,
+    /// The byte that separates columns.
+    pub delimiter: u8,
+    /// The string that represents NULL.
+    pub null: String,
+    /// The HEADER option.
+    pub header: Header,
+    /// The quote character of CSV.
+    pub quote: u8,
+    /// The character that escapes a quote within a quoted CSV field.
+    pub escape: u8,
+    /// FORCE_QUOTE: the columns whose non-NULL values are always quoted.
+    pub force_quote: Columns,
+    /// FORCE_NULL: the columns in which the NULL string means NULL even if quoted.
+    pub force_null: Columns,
+    /// FORCE_NOT_NULL: the columns in which the NULL string is ordinary text.
+    pub force_not_null: Columns,
+    /// The encoding of the data, if it is known yet.
+    pub encoding: Option<Encoding>,
+    /// FREEZE was given. It only restricts the table, whose rows are as visible as frozen ones anyway.
+    pub freezes: bool,
+}
+
+/// The data format of COPY.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// The text format: one line per row, with backslash escapes in the fields.
+    Text,
+    /// The CSV format: one line per row, with quoted fields where necessary.
+    Csv,
+    /// The binary output of the types' send functions.
+    Binary,
+}
+
+/// The HEADER option: the meaning of the first line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Header {
+    /// There is no header; the first line is a row.
+    No,
+    /// The first line has the column names, which are ignored on input.
+    Yes,
+    /// The first line has the column names, which must match those of the table.
+    Match,
+}
+
+/// The columns that FORCE_QUOTE, FORCE_NULL or FORCE_NOT_NULL applies to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Columns {
+    /// All columns: `*`.
+    All,
+    /// The named columns.
+    Named(Vec<String>),
+}
+
+impl Columns {
+    fn is_none(&self) -> bool {
+        matches!(self, Columns::Named(names) if names.is_empty())
+    }
+}
+
+/// Parses a COPY statement. Fails with 0A000 for files and programs of the server.
+pub fn parse(sql: &str) -> SqlResult<CopyStatement> {
+    let what = pg::Copy::parse(sql).map_err(|error| SqlError::located(pg::pg15::worded(error), sql))?;
+    if what.on_server {
+        return Err(SqlError::unsupported("COPY with a file or program of the server")
+            .with_hint("COPY … FROM STDIN and TO STDOUT, and \\copy of psql, use files of the client."));
+    }
+    let mut given = RawCopyOptions::default();
+    for option in &what.options {
+        given.take(option, what.from).map_err(|error| placed(error, option, sql))?;
+    }
+    let layout = given.layout(what.from)?;
+    Ok(CopyStatement { what, layout })
+}
+
+/// Adds the position of a COPY option in `sql` to its error, if PostgreSQL reports a position for that error.
+fn placed(error: SqlError, option: &RawCopyOption, sql: &str) -> SqlError {
+    let has_place = ["conflicting", "option \"", "argument to option", "COPY format"];
+    let before =
+        option.at.and_then(|at| sql.get(..at)).filter(|_| has_place.iter().any(|said| error.message.starts_with(said)));
+    match before.and_then(|before| u32::try_from(before.chars().count() + 1).ok()) {
+        Some(at) => error.with_position(at),
+        None => error,
+    }
+}
+
+/// The options as written, before defaults and checks.
+#[derive(Default)]
+struct RawCopyOptions {
+    kind: Option<Kind>,
+    freeze: Option<bool>,
+    delimiter: Option<String>,
+    null: Option<String>,
+    header: Option<Header>,
+    quote: Option<String>,
+    escape: Option<String>,
+    force_quote: Option<Columns>,
+    force_null: Option<Columns>,
+    force_not_null: Option<Columns>,
+    encoding: Option<Encoding>,
+}
+
+impl RawCopyOptions {
+    fn take(&mut self, option: &RawCopyOption, from: bool) -> SqlResult<()> {
+        match option.name.as_str() {
+            "format" => once(&mut self.kind, kind(option)?),
+            "freeze" => once(&mut self.freeze, boolean(option)?),
+            "delimiter" => once(&mut self.delimiter, word(option)?),
+            "null" => once(&mut self.null, word(option)?),
+            "header" => once(&mut self.header, header(option, from)?),
+            "quote" => once(&mut self.quote, word(option)?),
+            "escape" => once(&mut self.escape, word(option)?),
+            "force_quote" => once(&mut self.force_quote, columns(option, true)?),
+            "force_null" => once(&mut self.force_null, columns(option, false)?),
+            "force_not_null" => once(&mut self.force_not_null, columns(option, false)?),
+            "encoding" => once(&mut self.encoding, encoding(option)?),
+            other => Err(SqlError::syntax(format!("option \"{other}\" not recognized"))),
+        }
+    }
+
+    fn layout(self, from: bool) -> SqlResult<Layout> {
+        let kind = self.kind.unwrap_or(Kind::Text);
+        let (binary, csv) = (kind == Kind::Binary, kind == Kind::Csv);
+        for (said, name) in [(&self.delimiter, "DELIMITER"), (&self.null, "NULL")] {
+            if binary && said.is_some() {
+                return Err(SqlError::syntax(format!("cannot specify {name} in BINARY mode")));
+            }
+        }
+        let delimiter = self.delimiter.unwrap_or_else(|| if csv { "," } else { "\t" }.to_owned());
+        let null = self.null.unwrap_or_else(|| if csv { "" } else { "\\N" }.to_owned());
+        let delimiter = one_byte(&delimiter, "delimiter")?;
+        if matches!(delimiter, b'\n' | b'\r') {
+            return Err(invalid("COPY delimiter cannot be newline or carriage return"));
+        }
+        if null.contains(['\n', '\r']) {
+            return Err(invalid("COPY null representation cannot use newline or carriage return"));
+        }
+        if !csv && matches!(delimiter, b'\\' | b'.' | b'a'..=b'z' | b'0'..=b'9') {
+            return Err(invalid(format!("COPY delimiter cannot be \"{}\"", delimiter as char)));
+        }
+        let header = self.header.unwrap_or(Header::No);
+        if binary && header != Header::No {
+            return Err(refused("cannot specify HEADER in BINARY mode"));
+        }
+        let (quote, escape) = quotes(self.quote, self.escape, csv, delimiter)?;
+        let none = || Columns::Named(Vec::new());
+        let force_quote = self.force_quote.unwrap_or_else(none);
+        let force_not_null = self.force_not_null.unwrap_or_else(none);
+        let force_null = self.force_null.unwrap_or_else(none);
+        let forced = [
+            (&force_quote, "quote", from, "TO"),
+            (&force_not_null, "not null", !from, "FROM"),
+            (&force_null, "null", !from, "FROM"),
+        ];
+        for (columns, name, wrong_way, way) in forced {
+            if !csv && !columns.is_none() {
+                return Err(refused(format!("COPY force {name} available only in CSV mode")));
+            }
+            if wrong_way && !columns.is_none() {
+                return Err(refused(format!("COPY force {name} only available using COPY {way}")));
+            }
+        }
+        if null.contains(delimiter as char) {
+            return Err(refused("COPY delimiter must not appear in the NULL specification"));
+        }
+        if csv && null.contains(quote as char) {
+            return Err(refused("CSV quote character must not appear in the NULL specification"));
+        }
+        Ok(Layout {
+            kind,
+            delimiter,
+            null,
+            header,
+            quote,
+            escape,
+            force_quote,
+            force_null,
+            force_not_null,
+            encoding: self.encoding,
+            freezes: self.freeze == Some(true),
+        })
+    }
+}
+
+fn quotes(quote: Option<String>, escape: Option<String>, csv: bool, delimiter: u8) -> SqlResult<(u8, u8)> {
+    for (said, name) in [(&quote, "quote"), (&escape, "escape")] {
+        if !csv && said.is_some() {
+            return Err(refused(format!("COPY {name} available only in CSV mode")));
+        }
+    }
+    let quote = one_byte(quote.as_deref().unwrap_or("\""), "quote")?;
+    if csv && quote == delimiter {
+        return Err(invalid("COPY delimiter and quote must be different"));
+    }
+    let escape = escape.map_or(Ok(quote), |escape| one_byte(&escape, "escape"))?;
+    Ok((quote, escape))
+}
+
+fn one_byte(said: &str, name: &str) -> SqlResult<u8> {
+    match said.as_bytes() {
+        [one] => Ok(*one),
+        _ => Err(refused(format!("COPY {name} must be a single one-byte character"))),
+    }
+}
+
+fn once<T>(place: &mut Option<T>, value: T) -> SqlResult<()> {
+    match place.replace(value) {
+        None => Ok(()),
+        Some(_) => Err(SqlError::syntax("conflicting or redundant options")),
+    }
+}
+
+fn refused(message: impl Into<String>) -> SqlError {
+    SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+}
+
+fn invalid(message: impl Into<String>) -> SqlError {
+    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
+}
+
+pub(crate) fn word(option: &RawCopyOption) -> SqlResult<String> {
+    match &option.said {
+        CopyOptionValue::Nothing => Err(SqlError::syntax(format!("{} requires a parameter", option.name))),
+        CopyOptionValue::Text(text) => Ok(text.clone()),
+        CopyOptionValue::All => Ok("*".to_owned()),
+        CopyOptionValue::Names(names) => Ok(names.join(".")),
+    }
+}
+
+fn kind(option: &RawCopyOption) -> SqlResult<Kind> {
+    match word(option)?.as_str() {
+        "text" => Ok(Kind::Text),
+        "csv" => Ok(Kind::Csv),
+        "binary" => Ok(Kind::Binary),
+        other => Err(invalid(format!("COPY format \"{other}\" not recognized"))),
+    }
+}
+
+/// Parses an option's value as a boolean; `None` if it is not one.
+fn truth(option: &RawCopyOption) -> SqlResult<Option<bool>> {
+    if option.said == CopyOptionValue::Nothing {
+        return Ok(Some(true));
+    }
+    Ok(match word(option)?.to_ascii_lowercase().as_str() {
+        "true" | "on" | "1" => Some(true),
+        "false" | "off" | "0" => Some(false),
+        _ => None,
+    })
+}
+
+pub(crate) fn boolean(option: &RawCopyOption) -> SqlResult<bool> {
+    truth(option)?.ok_or_else(|| SqlError::syntax(format!("{} requires a Boolean value", option.name)))
+}
+
+fn header(option: &RawCopyOption, from: bool) -> SqlResult<Header> {
+    match truth(option)? {
+        Some(true) => Ok(Header::Yes),
+        Some(false) => Ok(Header::No),
+        None => match word(option)? {
+            word if !word.eq_ignore_ascii_case("match") => {
+                Err(SqlError::syntax("header requires a Boolean value or \"match\""))
+            }
+            _ if from => Ok(Header::Match),
+            word => Err(refused(format!("cannot use \"{word}\" with HEADER in COPY TO"))),
+        },
+    }
+}
+
+fn columns(option: &RawCopyOption, may_be_all: bool) -> SqlResult<Columns> {
+    match &option.said {
+        CopyOptionValue::All if may_be_all => Ok(Columns::All),
+        CopyOptionValue::Names(names) => Ok(Columns::Named(names.clone())),
+        _ => Err(invalid(format!("argument to option \"{}\" must be a list of column names", option.name))),
+    }
+}
+
+fn encoding(option: &RawCopyOption) -> SqlResult<Encoding> {
+    let named = Encoding::named(&word(option)?)?;
+    named.ok_or_else(|| invalid("argument to option \"encoding\" must be a valid encoding name"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refusal(sql: &str) -> (&'static str, String) {
+        let error = parse(sql).unwrap_err();
+        (error.sqlstate.0, error.message.clone())
+    }
+
+    #[test]
+    fn what_clients_send_is_understood() {
+        let layout = |sql: &str| parse(sql).unwrap().layout;
+        let text = layout("copy pgbench_accounts from stdin with (freeze on)");
+        assert_eq!((text.kind, text.delimiter, &text.null[..]), (Kind::Text, b'\t', "\\N"));
+        let csv = layout("COPY t (a, \"B\") TO STDOUT (FORMAT csv, HEADER, FORCE_QUOTE *, NULL 'x')");
+        assert_eq!((csv.kind, csv.delimiter, csv.quote, csv.escape), (Kind::Csv, b',', b'"', b'"'));
+        assert_eq!((csv.header, csv.force_quote, &csv.null[..]), (Header::Yes, Columns::All, "x"));
+        assert_eq!(layout("COPY t FROM STDIN NULL AS 'x' DELIMITER ','").delimiter, b',');
+        assert_eq!(layout("COPY BINARY t TO STDOUT").kind, Kind::Binary);
+        assert_eq!(layout("COPY t FROM STDIN (HEADER match, ENCODING 'utf-8')").header, Header::Match);
+    }
+
+    #[test]
+    fn what_does_not_fit_is_refused_as_by_postgresql() {
+        let of = |options: &str| refusal(&format!("COPY t FROM STDIN ({options})"));
+        let is = |state, message: &str| (state, message.to_owned());
+        assert_eq!(of("nonsense"), is("42601", "option \"nonsense\" not recognized"));
+        assert_eq!(of("header, header off"), is("42601", "conflicting or redundant options"));
+        assert_eq!(of("format binary, null ''"), is("42601", "cannot specify NULL in BINARY mode"));
+        assert_eq!(of("delimiter 'ab'"), is("0A000", "COPY delimiter must be a single one-byte character"));
+        assert_eq!(of("delimiter 'a'"), is("22023", "COPY delimiter cannot be \"a\""));
+        assert_eq!(of("quote '\"'"), is("0A000", "COPY quote available only in CSV mode"));
+        assert_eq!(of("format csv, force_quote (a)"), is("0A000", "COPY force quote only available using COPY TO"));
+        assert_eq!(of("format csv, null ','"), is("0A000", "COPY delimiter must not appear in the NULL specification"));
+        assert_eq!(of("encoding 'johab'").0, "0A000");
+        assert_eq!(of("encoding 'x'").0, "22023");
+        assert_eq!(parse("COPY t FROM STDIN (format x)").unwrap_err().position, Some(20));
+        assert_eq!(refusal("COPY t FROM").0, "42601");
+        assert_eq!(refusal("COPY t FROM '/tmp/x'").0, "0A000");
+    }
+}

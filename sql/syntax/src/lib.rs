@@ -1,0 +1,72 @@
+//! Splits and parses a client's text into statements. Pure logic, without I/O.
+
+pub mod as_of;
+pub mod copy;
+pub mod cursor;
+pub mod identifier;
+pub mod inner;
+pub mod locate;
+pub mod namespace_grant;
+pub mod normalise;
+pub mod operator_chains;
+pub mod parse;
+pub mod precedence;
+pub mod row_lock;
+pub mod scalar;
+pub mod split;
+pub mod split_points;
+pub mod type_names;
+
+use std::sync::Arc;
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use sqlparser::ast;
+
+pub use self::as_of::{AsOfTime, NEARBY};
+pub use self::copy::CopyStatement;
+pub use self::cursor::DeclareStatement;
+pub use self::inner::{ExplainStatement, InnerStatement, PrepareStatement};
+pub use self::parse::parse_one;
+pub use self::split::split;
+pub use self::split_points::SplitStatement;
+
+/// Fails with 42P02 if the text has a parameter, for contexts that supply no parameter values.
+pub fn check_no_parameters(sql: &str) -> SqlResult<()> {
+    match pg::first_parameter(sql) {
+        None => Ok(()),
+        Some((number, at)) => {
+            let error = SqlError::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${number}"));
+            Err(error.with_position(sql[..at].chars().count() as u32 + 1))
+        }
+    }
+}
+
+/// A parsed statement.
+#[derive(Clone, Debug)]
+pub enum Command {
+    /// Nothing but blanks and comments.
+    Empty,
+    /// A query or DML statement without a sqlparser tree. It always runs in the executor, never as a key plan.
+    Rows,
+    /// DDL for an object other than a table or a sequence, such as a view or a function. Holds the command tag.
+    Define(&'static str),
+    /// A CREATE TABLE AS or SELECT INTO statement.
+    CreateAs(Arc<pg::ddl::CreateTableAs>),
+    /// DDL or another utility statement, as a parse tree of PostgreSQL's grammar rather than of sqlparser.
+    Utility(Arc<pg::ParsedStatement>),
+    /// A statement parsed by sqlparser.
+    Sql(Arc<ast::Statement>),
+    /// A query, BEGIN or SET TRANSACTION with AS OF SYSTEM TIME: the time, the statement, and its text without the
+    /// clause.
+    AsOf(Arc<AsOfTime>, Arc<ast::Statement>, Arc<str>),
+    /// An EXPLAIN of another statement.
+    Explain(Arc<ExplainStatement>),
+    /// A PREPARE statement, which creates a named prepared statement.
+    Prepare(Arc<PrepareStatement>),
+    /// A DECLARE statement, which opens a cursor.
+    Declare(Arc<DeclareStatement>),
+    /// A FETCH or MOVE on a cursor.
+    Fetch(Arc<pg::Fetch>),
+    /// A COPY FROM STDIN or COPY TO STDOUT statement.
+    Copy(Arc<CopyStatement>),
+}

@@ -1,0 +1,30 @@
+//! The rows of `pg_authid`, which lists the roles. All views over it except `pg_shadow` hide the password verifiers.
+
+use catalog::{
+    CatalogSnapshot,
+    error::SqlResult,
+    name::PG_CATALOG,
+    system_table::{SystemTable, int4, oid, text, truth},
+    types::Datum,
+};
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_authid");
+    for role in snapshot.roles().iter() {
+        rows.push(&[
+            ("oid", oid(role.oid)),
+            ("rolname", text(&role.name)),
+            ("rolsuper", truth(role.superuser)),
+            ("rolinherit", truth(role.inherit)),
+            ("rolcreaterole", truth(role.create_role)),
+            ("rolcreatedb", truth(role.create_db)),
+            ("rolcanlogin", truth(role.can_login)),
+            ("rolreplication", truth(role.replication)),
+            ("rolbypassrls", truth(role.bypass_rls)),
+            ("rolconnlimit", int4(role.connection_limit)),
+            ("rolpassword", role.verifier.as_ref().map_or(Datum::Null, text)),
+            ("rolvaliduntil", role.valid_until_us.map_or(Datum::Null, Datum::TimestampTz)),
+        ]);
+    }
+    Ok(rows)
+}

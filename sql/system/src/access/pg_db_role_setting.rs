@@ -1,0 +1,21 @@
+//! `pg_db_role_setting`: the defaults of settings for roles and databases.
+
+use std::collections::BTreeMap;
+
+use catalog::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids, system_table::SystemTable};
+use pg::Value;
+
+use super::privileges;
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut groups = BTreeMap::<(u32, u32), Vec<String>>::new();
+    for default in &snapshot.roles().defaults {
+        let of = (default.database.map_or(0, oids::database), default.role.unwrap_or(0));
+        groups.entry(of).or_default().push(format!("{}={}", pg::settings::spelling(&default.name), default.value));
+    }
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_db_role_setting");
+    for ((database, role), settings) in groups {
+        rows.extend(vec![vec![Value::Oid(database), Value::Oid(role), privileges::array(settings.into_iter())]]);
+    }
+    Ok(rows)
+}

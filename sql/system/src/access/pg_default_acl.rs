@@ -1,0 +1,40 @@
+//! The rows of `pg_default_acl`: the privileges set by ALTER DEFAULT PRIVILEGES.
+
+use catalog::{
+    CatalogSnapshot, access::Class, error::SqlResult, name::PG_CATALOG, oids, role::protection::DefaultAcl,
+    system_table::SystemTable,
+};
+use pg::Value;
+
+use super::privileges;
+
+/// `pg_class.oid` of `pg_default_acl`.
+pub(crate) const CLASS: u32 = 826;
+/// The oids of `pg_default_acl`'s rows begin here, below those of users' objects.
+const FIRST_DEFAULT: u32 = 900_000;
+
+/// Returns the default privileges of the snapshot's database, each with its oid and its schema.
+pub(crate) fn entries(snapshot: &CatalogSnapshot) -> Vec<(u32, Option<String>, DefaultAcl)> {
+    let mut entries = Vec::new();
+    for (place, protection) in snapshot.protected() {
+        let schema = match place.class {
+            Class::Schema => Some(place.name),
+            _ if place == snapshot.own_database() => None,
+            _ => continue,
+        };
+        for default in &protection.defaults {
+            entries.push((FIRST_DEFAULT + entries.len() as u32, schema.clone(), default.clone()));
+        }
+    }
+    entries
+}
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut table = SystemTable::of(PG_CATALOG, "pg_default_acl");
+    for (oid, schema, default) in entries(snapshot) {
+        let ids = [oid, default.role, schema.map_or(0, |name| oids::schema_of(snapshot, &name))].map(Value::Oid);
+        let objects = Value::Char(default.objects.bytes().next().unwrap_or_default());
+        table.extend(vec![ids.into_iter().chain([objects, privileges::shown(snapshot, Some(&default.acl))]).collect()]);
+    }
+    Ok(table)
+}

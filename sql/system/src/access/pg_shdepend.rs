@@ -1,0 +1,80 @@
+//! `pg_shdepend`: the uses of roles as owners, grantees or targets of policies, in all databases.
+
+use std::sync::Arc;
+
+use catalog::{
+    Address, CatalogSnapshot,
+    access::Class,
+    error::SqlResult,
+    name::PG_CATALOG,
+    oids,
+    system_table::{SystemTable, int4, oid, text},
+};
+use pg::dependencies::PG_SUBSCRIPTION;
+
+use super::pg_default_acl;
+
+/// `pg_class.oid` of `pg_authid`.
+const PG_AUTHID: u32 = 1260;
+/// `pg_class.oid` of `pg_database`.
+const PG_DATABASE: u32 = 1262;
+
+/// Builds the table from the catalogs of all databases. The first one also supplies the owners and privileges of the
+/// databases themselves.
+pub fn rows(databases: &[Arc<CatalogSnapshot>]) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_shdepend");
+    for (at, snapshot) in databases.iter().enumerate() {
+        for (address, role, kind) in uses(snapshot)?.into_iter().filter(|(own, ..)| at == 0 || own.class != PG_DATABASE)
+        {
+            rows.push(&[
+                (
+                    "dbid",
+                    oid(if matches!(address.class, PG_DATABASE | PG_SUBSCRIPTION) {
+                        0
+                    } else {
+                        snapshot.own_database().oid
+                    }),
+                ),
+                ("classid", oid(address.class)),
+                ("objid", oid(address.oid)),
+                ("objsubid", int4(address.column as i32)),
+                ("refclassid", oid(PG_AUTHID)),
+                ("refobjid", oid(role)),
+                ("deptype", text(kind)),
+            ]);
+        }
+    }
+    Ok(rows)
+}
+
+/// Returns each object that uses a role, with the role and the letter of `deptype`.
+fn uses(snapshot: &CatalogSnapshot) -> SqlResult<Vec<(Address, u32, &'static str)>> {
+    let roles = Vec::from_iter(
+        snapshot.roles().iter().map(|role| role.oid).filter(|role| *role > catalog::role::LAST_SYSTEM_OID),
+    );
+    let mut uses = Vec::new();
+    for (object, protection) in snapshot.protected() {
+        let addresses = match object.class {
+            Class::Database => vec![Address::new(PG_DATABASE, object.oid)],
+            Class::Schema | Class::Table | Class::View => snapshot.addresses_of(&object)?,
+            _ if object.is_builtin() => continue,
+            _ => snapshot.addresses_of(&object)?,
+        };
+        for role in roles.iter().copied().filter(|role| protection.mentions(*role)) {
+            let lists = protection.acl.iter().map(|acl| (&0, acl)).chain(&protection.columns);
+            let granted = lists.filter(|(_, acl)| role != protection.owner && acl.mentions(role));
+            let kinds = granted.map(|(column, _)| (*column, "a")).chain((role == protection.owner).then_some((0, "o")));
+            for (column, kind) in kinds {
+                uses.extend(addresses.iter().map(|address| (Address { column, ..*address }, role, kind)));
+            }
+            let policies = protection.policies.iter().filter(|policy| policy.roles.contains(&role));
+            uses.extend(policies.map(|own| (Address::new(pg::dependencies::PG_POLICY, oids::of(own.id)), role, "r")));
+        }
+    }
+    for (oid, _, default) in pg_default_acl::entries(snapshot) {
+        for role in roles.iter().copied().filter(|role| default.role == *role || default.acl.mentions(*role)) {
+            uses.push((Address::new(pg_default_acl::CLASS, oid), role, if default.role == role { "o" } else { "a" }));
+        }
+    }
+    Ok(uses)
+}

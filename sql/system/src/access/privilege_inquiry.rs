@@ -1,0 +1,164 @@
+//! The access privilege inquiry functions, such as `has_table_privilege`, `pg_has_role` and `row_security_active`
+//! (PostgreSQL manual, table 9.67).
+
+use catalog::{
+    CatalogSnapshot,
+    access::{Class, Securable, all_privileges, roles},
+    analyzer_catalog,
+    error::{SqlError, SqlResult, SqlState},
+    oids,
+    role::acl::{self, HeldPrivileges, Privileges},
+    types::Datum,
+};
+use pg::{RoleName, authority::Authority};
+
+/// Maps the `x` in a function name `has_x_privilege` to the class of object that the function checks.
+const CLASSES: [(&str, Class); 9] = [
+    ("table", Class::Table),
+    ("column", Class::Table),
+    ("any_column", Class::Table),
+    ("sequence", Class::Sequence),
+    ("schema", Class::Schema),
+    ("database", Class::Database),
+    ("function", Class::Function),
+    ("type", Class::Type),
+    ("language", Class::Language),
+];
+
+/// Evaluates the function `name`, or returns `None` if it is not handled here. An unknown object name is an error,
+/// while an unknown oid gives NULL.
+pub fn call(name: &str, catalog: &CatalogSnapshot, arguments: &[Datum]) -> Option<SqlResult<Datum>> {
+    let word = name.strip_prefix("has_").and_then(|name| name.strip_suffix("_privilege"));
+    let answer = match name {
+        _ if word.is_none() && !matches!(name, "pg_has_role" | "row_security_active") => return None,
+        _ if arguments.iter().any(Datum::is_null) => Ok(None),
+        "pg_has_role" => has_role(catalog, arguments).map(Some),
+        "row_security_active" => object(catalog, Class::Table, &arguments[0]).map(|found| {
+            let table = found.and_then(|found| catalog.by_id(pg::oids::id_of(found.oid)?));
+            Some(table.is_some_and(|table| catalog.has_row_security(table, catalog.user())))
+        }),
+        _ => has_privilege(catalog, word?, arguments),
+    };
+    Some(answer.map(|answer| answer.map_or(Datum::Null, Datum::Bool)))
+}
+
+fn number(argument: &Datum) -> u32 {
+    argument.as_i64().unwrap_or_default() as u32
+}
+
+fn role_of(catalog: &CatalogSnapshot, argument: Option<&Datum>) -> SqlResult<u32> {
+    match argument {
+        None => Ok(catalog.user()),
+        Some(Datum::Text(name)) => roles::resolve_grantee(catalog, &RoleName::Named(name.as_str().to_owned())),
+        Some(oid) => Ok(number(oid)),
+    }
+}
+
+/// Parses a privilege list such as `SELECT, UPDATE WITH GRANT OPTION`. `known` maps an upper-case privilege name to its
+/// bit. Fails with 22023 for an unknown name.
+fn asked(list: &Datum, known: impl Fn(&str) -> Option<Privileges>) -> SqlResult<HeldPrivileges> {
+    let mut asked = HeldPrivileges::default();
+    let Datum::Text(list) = list else { return Ok(asked) };
+    for item in list.as_str().split(',').map(str::trim) {
+        let upper = item.to_ascii_uppercase();
+        let option = upper.strip_suffix(" WITH GRANT OPTION").or_else(|| upper.strip_suffix(" WITH ADMIN OPTION"));
+        let unknown =
+            || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized privilege type: \"{item}\""));
+        let privilege = known(option.unwrap_or(&upper)).ok_or_else(unknown)?;
+        *(if option.is_some() { &mut asked.options } else { &mut asked.privileges }) |= privilege;
+    }
+    Ok(asked)
+}
+
+fn has_role(catalog: &CatalogSnapshot, arguments: &[Datum]) -> SqlResult<bool> {
+    const MEMBER: Privileges = acl::CREATE;
+    let (member, rest) = arguments.split_at(arguments.len() - 2);
+    let (member, role) = (role_of(catalog, member.first())?, role_of(catalog, rest.first())?);
+    let asked = asked(&rest[1], |word| {
+        [("MEMBER", MEMBER), ("USAGE", acl::USAGE)].iter().find(|known| known.0 == word).map(|known| known.1)
+    })?;
+    Ok((asked.options != 0 && catalog.roles().is_admin(member, role))
+        || (asked.privileges & MEMBER != 0 && catalog.is_member(member, role))
+        || (asked.privileges & acl::USAGE != 0 && catalog.acts_as(member, role)))
+}
+
+fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> SqlResult<Option<bool>> {
+    let (role, rest) = arguments.split_at(arguments.len() - if word == "column" { 3 } else { 2 });
+    let role = role_of(catalog, role.first())?;
+    // FlareDB has no grants on tablespaces, parameters and foreign servers.
+    let Some(&(_, class)) = CLASSES.iter().find(|(known, _)| *known == word) else {
+        return Ok(Some(catalog.roles().is_superuser(role)));
+    };
+    let found = object(catalog, class, &rest[0])?;
+    let valid = if word.ends_with("column") { acl::OF_COLUMNS } else { all_privileges(class) };
+    let asked = asked(&rest[rest.len() - 1], |word| acl::named(word).filter(|privilege| privilege & !valid == 0))?;
+    let Some(found) = found else {
+        // Nothing can be granted on a TOAST table or on the index of a system table, so only the owner has privileges.
+        let table = crate::table_of_internal_relation(catalog, number(&rest[0])).filter(|_| class == Class::Table);
+        let table = table.and_then(|oid| catalog.securable(oid));
+        return Ok(table.map(|table| catalog.acts_as(role, catalog.protection(&table).owner)));
+    };
+    if (class, found.class) == (Class::Table, Class::Type) {
+        // A table privilege was asked for on a composite type. None can be granted there, so only the type's owner has
+        // it.
+        return Ok(Some(catalog.acts_as(role, catalog.protection(&found).owner)));
+    }
+    let has = |held: HeldPrivileges| held.privileges & asked.privileges != 0 || held.options & asked.options != 0;
+    let has_column = |number: u32| has(catalog.held_on_column(role, &found, number));
+    Ok(match (word, &rest[1]) {
+        ("sequence", _) if found.class != class => {
+            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a sequence", found.name)));
+        }
+        // The type is a relation's row type, which has no ACL. Everyone has USAGE on it, and only the owner has the
+        // grant option.
+        ("type", _) if found.class != class => {
+            Some(asked.privileges != 0 || catalog.acts_as(role, catalog.protection(&found).owner))
+        }
+        ("any_column", _) => {
+            Some(has(catalog.held(role, &found)) || catalog.protection(&found).columns.keys().copied().any(has_column))
+        }
+        ("column", Datum::Text(name)) => {
+            let column = catalog.columns_with_privileges(&found).into_iter().find(|(_, known)| known == name.as_str());
+            Some(has_column(column.ok_or_else(|| SqlError::undefined_column(name.as_str(), &found.name))?.0))
+        }
+        ("column", column) => {
+            // Verify that the column exists only for tables. Listing a view's columns is costly, and
+            // `information_schema` calls this function once for each column.
+            let is_there = found.class != Class::Table
+                || column.as_i64() < Some(0)
+                || catalog.columns_of(&found).iter().any(|(known, _)| *known == number(column));
+            is_there.then(|| has_column(number(column)))
+        }
+        _ => Some(has(catalog.held(role, &found))),
+    })
+}
+
+/// Resolves a name or oid argument to an object.
+fn object(catalog: &CatalogSnapshot, class: Class, argument: &Datum) -> SqlResult<Option<Securable>> {
+    let Datum::Text(name) = argument else {
+        let oid = number(argument);
+        let temporary = || oids::temporary_schemas(catalog).into_iter().find(|schema| oids::temporary(schema) == oid);
+        return Ok(match class {
+            Class::Database => {
+                catalog.databases().map(|database| Securable::database(&database)).find(|known| known.oid == oid)
+            }
+            Class::Schema => catalog.securable(oid).or_else(|| catalog.securable_schema(temporary()?).ok()),
+            _ => catalog.securable(oid),
+        });
+    };
+    let name = name.as_str();
+    match class {
+        Class::Schema => catalog.securable_schema(name).map(Some),
+        Class::Database => Ok(Some(Securable::database(&catalog.database(name)?))),
+        Class::Language => Securable::language(name).map(Some),
+        Class::Function | Class::Type => {
+            let alias = if class == Class::Type { pg::oid::REGTYPE } else { pg::oid::REGPROCEDURE };
+            let facts = pg::SessionSnapshot { schemas: catalog.schemas(), ..pg::SessionSnapshot::default() };
+            Ok(analyzer_catalog::of(name, catalog)?
+                .input(alias, name, &facts)?
+                .as_oid()
+                .and_then(|oid| catalog.securable(oid)))
+        }
+        _ => catalog.securable_relation(&oids::relation_name(name)).map(Some),
+    }
+}

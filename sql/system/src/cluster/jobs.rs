@@ -1,0 +1,68 @@
+//! The rows of the system table `flaredb.jobs`.
+
+use catalog::{
+    CatalogSnapshot, Table,
+    error::SqlResult,
+    role::acl,
+    system_table::{SystemTable, text},
+    types::Datum,
+};
+use proto::wire::{JobKind, JobState, JobStatus, ListJobsRequest, gateway_request::Body};
+use table::codec::key_text::HIDDEN;
+
+use super::{
+    rows::{number, table_at},
+    sessions::time,
+};
+
+/// Adds a row for each background job of the nodes that answer. A job's error message may contain a key or a value,
+/// so only those who may read the job's whole table see it.
+pub(super) async fn fetch(
+    rows: &mut SystemTable,
+    client: &kv::Client,
+    catalog: &CatalogSnapshot,
+    tables: &[Table],
+) -> SqlResult<()> {
+    for gateway in client.ask_gateways(Body::ListJobs(ListJobsRequest {})).await? {
+        for status in &gateway.jobs {
+            let table = table_at(tables, &status.key);
+            let sees_errors = catalog.is_superuser() || table.is_some_and(|own| catalog.has_whole(own, acl::SELECT));
+            job(rows, status, table, sees_errors);
+        }
+    }
+    Ok(())
+}
+
+fn job(rows: &mut SystemTable, job: &JobStatus, table: Option<&Table>, sees_errors: bool) {
+    let (kind, unit) = match job.kind() {
+        JobKind::DroppedData => ("dropped data", "ranges"),
+        JobKind::OldVersions => ("old versions", "regions"),
+        JobKind::OldLocks => ("old locks", "pages"),
+        JobKind::Statistics => ("statistics", "rows"),
+        JobKind::ColumnBlocks => ("column blocks", "blocks"),
+    };
+    let state = match job.state() {
+        JobState::Queued => "queued",
+        JobState::Running => "running",
+        JobState::Retrying => "retrying",
+        JobState::Succeeded => "succeeded",
+        JobState::Failed => "failed",
+    };
+    let last_error = if sees_errors { &job.last_error } else { HIDDEN };
+    rows.push(&[
+        ("store_id", number(job.store_id)),
+        ("job_id", number(job.id)),
+        ("kind", text(kind)),
+        ("table_schema", table.map_or(Datum::Null, |table| text(&table.schema))),
+        ("table_name", table.map_or(Datum::Null, |table| text(&table.name))),
+        ("state", text(state)),
+        ("done", number(job.done)),
+        ("total", if job.total == 0 { Datum::Null } else { number(job.total) }),
+        ("unit", text(unit)),
+        ("batches", number(job.batches)),
+        ("failures", number(job.failures)),
+        ("last_error", if job.last_error.is_empty() { Datum::Null } else { text(last_error) }),
+        ("started", time(job.started_us)),
+        ("finished", time(job.finished_us)),
+    ]);
+}

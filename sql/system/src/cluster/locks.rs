@@ -1,0 +1,206 @@
+//! The rows of `flaredb.locks` and `pg_locks`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use catalog::{
+    CatalogSnapshot, Table, oids,
+    system_table::{SystemTable, int2, int4, oid, text, truth},
+    table_locks::{Mode, Modes, record::table_of_queue},
+    types::Datum,
+};
+use gateway::advisory::Name;
+use proto::{
+    StoreId, Timestamp,
+    wire::{RowLockMode, RowLockStatus, SessionStatus, TableUse},
+};
+use table::codec::Xmin;
+
+use super::{
+    rows::{number, pretty, table_at},
+    sessions::Owners,
+};
+
+fn mode(lock: &RowLockStatus) -> &'static str {
+    match lock.mode() {
+        RowLockMode::Probe | RowLockMode::KeyShare => "FOR KEY SHARE",
+        RowLockMode::Share => "FOR SHARE",
+        RowLockMode::NoKeyUpdate | RowLockMode::NoKeyWrite => "FOR NO KEY UPDATE",
+        RowLockMode::Update | RowLockMode::KeyWrite => "FOR UPDATE",
+    }
+}
+
+fn name(transaction: u64) -> String {
+    Timestamp(transaction).to_string()
+}
+
+/// Adds the row of `flaredb.locks` for a row lock that is held or awaited.
+pub(super) fn lock(
+    rows: &mut SystemTable,
+    store: StoreId,
+    lock: &RowLockStatus,
+    (catalog, tables): (&CatalogSnapshot, &[Table]),
+    owners: &Owners,
+) {
+    let table = match table_of_queue(&lock.key) {
+        Some(id) => tables.iter().find(|table| table.id == id),
+        None => table_at(tables, &lock.key),
+    };
+    let named = |of: fn(&Table) -> &str| table.map_or(Datum::Null, |table| text(of(table)));
+    let row = match (Name::of_queue(&lock.key), table_of_queue(&lock.key)) {
+        (Some(Name::One(key)), _) => text(format!("advisory lock {key}")),
+        (Some(Name::Two(first, second)), _) => text(format!("advisory lock {first}, {second}")),
+        (None, Some(_)) => text("table lock"),
+        (None, None) => pretty((catalog, tables), &lock.key),
+    };
+    let waits_for: Vec<String> = lock.waits_for.iter().map(|holder| name(*holder)).collect();
+    rows.push(&[
+        ("transaction", text(name(lock.owner))),
+        ("pid", owners.pid(lock.owner)),
+        ("store_id", number(store.0)),
+        ("table_schema", named(|table| &table.schema)),
+        ("table_name", named(|table| &table.name)),
+        ("row", row),
+        ("mode", text(mode(lock))),
+        ("granted", truth(lock.granted)),
+        ("waits_for", if waits_for.is_empty() { Datum::Null } else { text(waits_for.join(", ")) }),
+        ("statement", text(String::from_utf8_lossy(&lock.label))),
+    ]);
+}
+
+/// Adds the row of `flaredb.locks` for a DEFERRABLE transaction that waits for a safe snapshot.
+pub(super) fn safe_snapshot(rows: &mut SystemTable, store: StoreId, session: &SessionStatus) {
+    let waits_for = Vec::from_iter(session.safe_snapshot_blockers.iter().map(|blocker| name(*blocker)));
+    if waits_for.is_empty() {
+        return;
+    }
+    rows.push(&[
+        ("transaction", text(name(session.transaction))),
+        ("pid", int4(session.pid as i32)),
+        ("store_id", number(store.0)),
+        ("row", text("safe snapshot")),
+        ("mode", text("DEFERRABLE")),
+        ("granted", truth(false)),
+        ("waits_for", text(waits_for.join(", "))),
+        ("statement", text(String::from_utf8_lossy(&session.query))),
+    ]);
+}
+
+/// Adds the row of `pg_locks` for an advisory lock.
+fn advisory(rows: &mut SystemTable, lock: &RowLockStatus, locked: Name, owners: &Owners) {
+    let (class, object, kind) = locked.ids();
+    rows.push(&[
+        ("locktype", text("advisory")),
+        ("database", owners.database_of(lock.owner)),
+        ("classid", oid(class)),
+        ("objid", oid(object)),
+        ("objsubid", int2(kind)),
+        ("virtualtransaction", text(name(lock.owner))),
+        ("pid", owners.pid(lock.owner)),
+        ("mode", text(if lock.mode() == RowLockMode::Share { "ShareLock" } else { "ExclusiveLock" })),
+        ("granted", truth(lock.granted)),
+        ("fastpath", truth(false)),
+    ]);
+}
+
+/// Adds a row to `pg_locks` for each mode of a table lock that a session holds or waits for.
+pub(super) fn pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog: &CatalogSnapshot, owners: &Owners) {
+    let own = if catalog.object(used.table).is_some() { oids::view(used.table) } else { oids::of(used.table) };
+    let stored = catalog.by_id(used.table).filter(|table| table.family.partitioned_by.is_none() && !used.waits);
+    // A lock for reading or writing a table also protects the table's indexes.
+    let relations = |mode: Mode| {
+        let indexes = stored.into_iter().filter(move |_| !mode.is_strong()).flat_map(|table| oids::indexes(table));
+        Vec::from_iter(std::iter::once(own).chain(indexes.map(|(index, _)| index)).map(|relation| (mode, relation)))
+    };
+    let transaction = if used.transaction == 0 { Datum::Null } else { text(name(used.transaction)) };
+    for (mode, relation) in Modes::from_bits(used.modes as u8).iter().flat_map(relations) {
+        rows.push(&[
+            ("locktype", text("relation")),
+            ("database", owners.database(used.pid)),
+            ("relation", oid(relation)),
+            ("virtualtransaction", transaction.clone()),
+            ("pid", int4(used.pid as i32)),
+            ("mode", text(mode.pg_name())),
+            ("granted", truth(!used.waits)),
+            // `fastpath`: locks for reads and DML are granted by the session's gateway, without other nodes.
+            ("fastpath", truth(!mode.is_strong() && !used.waits)),
+        ]);
+    }
+}
+
+/// Returns whether a lock is on a row or an index entry, and not the queue of a table lock or an advisory lock.
+fn is_on_row(lock: &RowLockStatus) -> bool {
+    Name::of_queue(&lock.key).is_none() && table_of_queue(&lock.key).is_none()
+}
+
+/// Adds the rows of `pg_locks` for transactions. Each one locks its own virtual id, and its id once it writes or locks
+/// rows. A wait for a row is shown as a wait for the id of the transaction that holds the row.
+pub(super) fn pg_transaction_locks(
+    rows: &mut SystemTable,
+    sessions: &[(StoreId, SessionStatus)],
+    (locks, uses): (&[(StoreId, RowLockStatus)], &[TableUse]),
+) {
+    let open = Vec::from_iter(sessions.iter().map(|(_, session)| session).filter(|session| session.transaction != 0));
+    let assigned = |session: &SessionStatus| (1..u64::MAX).contains(&session.xid).then_some(session.xid as u32);
+    let id_of = |transaction: u64| {
+        let own = open.iter().find(|session| session.transaction == transaction).and_then(|session| assigned(session));
+        text(own.unwrap_or_else(|| Xmin::hashed(transaction).number()).to_string())
+    };
+    let on_rows = || locks.iter().map(|(_, lock)| lock).filter(|lock| is_on_row(lock));
+    let mut writers = BTreeSet::from_iter(on_rows().map(|lock| lock.owner));
+    let writes = |used: &&TableUse| !used.waits && Modes::from_bits(used.modes as u8).cover(Mode::RowExclusive);
+    writers.extend(uses.iter().filter(writes).map(|used| used.transaction));
+    let awaited =
+        on_rows().filter(|lock| !lock.granted).filter_map(|lock| Some((lock.owner, *lock.waits_for.first()?)));
+    let awaited = BTreeMap::from_iter(awaited);
+    for session in &open {
+        let mut push = |kind: &'static str, id: Datum, granted: bool| {
+            rows.push(&[
+                ("locktype", text(kind)),
+                (kind, id),
+                ("virtualtransaction", text(name(session.transaction))),
+                ("pid", int4(session.pid as i32)),
+                ("mode", text(if granted { "ExclusiveLock" } else { "ShareLock" })),
+                ("granted", truth(granted)),
+                ("fastpath", truth(kind == "virtualxid")),
+            ]);
+        };
+        push("virtualxid", text(name(session.transaction)), true);
+        if assigned(session).is_some() || writers.contains(&session.transaction) {
+            push("transactionid", id_of(session.transaction), true);
+        }
+        if let Some(holder) = awaited.get(&session.transaction) {
+            push("transactionid", id_of(*holder), false);
+        }
+    }
+}
+
+/// Adds the row of `pg_locks` for an advisory lock or an awaited row lock. As in PostgreSQL, the row locks that a
+/// transaction holds are not listed, and the `tuple` row of a waiter stands for its place in the queue.
+pub(super) fn pg_lock(rows: &mut SystemTable, lock: &RowLockStatus, tables: &[Table], owners: &Owners) {
+    /// Returns the `pg_locks.mode` of a row lock. PostgreSQL shows row locks under the names of table lock modes.
+    fn tuple_mode(mode: RowLockMode) -> &'static str {
+        match mode {
+            RowLockMode::Probe | RowLockMode::KeyShare => "AccessShareLock",
+            RowLockMode::Share => "RowShareLock",
+            RowLockMode::NoKeyUpdate | RowLockMode::NoKeyWrite => "ExclusiveLock",
+            RowLockMode::Update | RowLockMode::KeyWrite => "AccessExclusiveLock",
+        }
+    }
+    if let Some(name) = Name::of_queue(&lock.key) {
+        return advisory(rows, lock, name, owners);
+    }
+    if lock.granted || !is_on_row(lock) {
+        return;
+    }
+    let relation = table_at(tables, &lock.key).map_or(Datum::Null, |table| Datum::Oid(oids::of(table.id)));
+    rows.push(&[
+        ("locktype", text("tuple")),
+        ("database", owners.database_of(lock.owner)),
+        ("relation", relation),
+        ("virtualtransaction", text(name(lock.owner))),
+        ("pid", owners.pid(lock.owner)),
+        ("mode", text(tuple_mode(lock.mode()))),
+        ("granted", truth(!lock.waits_for.is_empty())),
+        ("fastpath", truth(false)),
+    ]);
+}

@@ -1,0 +1,31 @@
+//! The schema `flaredb`: views of the cluster's state at the time the statement runs.
+//!
+//! ```text
+//!   flaredb.regions        one row per region: boundaries (also decoded), table and index, leader, size, load,
+//!                          running PD operator (scheduling action), placement policy and its violations
+//!   flaredb.placement      the placement policies of the cluster, of the system tables, and of tables that set or inherit one
+//!   flaredb.region_peers   one row per replica: store, role, replication lag
+//!   flaredb.stores         one row per store
+//!   flaredb.operators      PD's running and recently finished scheduling actions on regions, such as splits
+//!   flaredb.locks          one row per held or awaited row lock
+//!   flaredb.transactions   a row for each transaction that a session of any node has open (pg_stat_activity has the sessions)
+//!   flaredb.statements     a row for each kind of statement that has run, while some database has pg_stat_statements
+//!   flaredb.jobs           a row for each background job of any node that runs, or has ended lately
+//!   flaredb.subscriptions  a row for each subscription of the database: state, position, lag and last error
+//!   flaredb.namespace_grants   a row for each role with privileges on a namespace of the public KV service
+//! ```
+//!
+//! The rows of these views are fetched when a statement runs. They are not part of a catalog snapshot.
+
+mod jobs;
+pub mod lock_waits;
+mod locks;
+pub mod replication;
+mod rows;
+mod sessions;
+mod statements;
+pub mod subscriptions;
+
+pub use self::rows::fetch;
+
+use catalog::cluster::View;

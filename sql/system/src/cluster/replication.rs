@@ -1,0 +1,119 @@
+//! The rows of `pg_replication_slots`, `pg_stat_replication_slots` and `pg_stat_replication`.
+
+use catalog::{
+    CatalogSnapshot,
+    error::SqlResult,
+    oids,
+    role::READ_ALL_STATS,
+    system_table::{SystemTable, int4, text, truth},
+    types::Datum,
+};
+use proto::wire::SenderStatus;
+use replication::{
+    Lsn,
+    slots::{
+        PLUGIN, SlotStatus,
+        record::{Slot, age},
+        statuses,
+    },
+};
+
+use super::{
+    View,
+    rows::number,
+    sessions::{client_columns, sees, time},
+};
+
+fn position(lsn: u64) -> Datum {
+    if lsn == 0 { Datum::Null } else { text(Lsn(lsn).to_string()) }
+}
+
+/// Adds a row for each slot to one of the two views about slots.
+pub(super) async fn slots(
+    rows: &mut SystemTable,
+    view: View,
+    client: &kv::Client,
+    catalog: &CatalogSnapshot,
+) -> SqlResult<()> {
+    for status in statuses(client, catalog).await? {
+        match view {
+            View::SlotStatistics => statistics(rows, &status.record),
+            _ => slot(rows, &status),
+        }
+    }
+    Ok(())
+}
+
+fn slot(rows: &mut SystemTable, status: &SlotStatus) {
+    let slot = &status.record;
+    rows.push(&[
+        ("slot_name", text(&slot.name)),
+        ("plugin", text(PLUGIN)),
+        ("slot_type", text("logical")),
+        ("datoid", Datum::Oid(oids::database(slot.database))),
+        ("database", text(&status.database)),
+        ("temporary", truth(slot.is_temporary)),
+        ("active", truth(status.active_pid.is_some())),
+        ("active_pid", status.active_pid.map_or(Datum::Null, |pid| int4(pid as i32))),
+        ("restart_lsn", if status.is_lost { Datum::Null } else { position(slot.restart_lsn().0) }),
+        ("confirmed_flush_lsn", position(slot.confirmed)),
+        ("wal_status", text(if status.is_lost { "lost" } else { "reserved" })),
+        ("two_phase", truth(false)),
+    ]);
+}
+
+/// Adds a slot's row of `pg_stat_replication_slots`. Spills are not counted, and open transactions are never streamed.
+pub fn statistics(rows: &mut SystemTable, slot: &Slot) {
+    rows.push(&[
+        ("slot_name", text(&slot.name)),
+        ("stream_txns", number(0)),
+        ("stream_count", number(0)),
+        ("stream_bytes", number(0)),
+        ("total_txns", number(slot.transactions)),
+        ("total_bytes", number(slot.bytes)),
+        ("stats_reset", time(slot.statistics_reset_us)),
+    ]);
+}
+
+/// Adds a row for each replication connection. Only members of `pg_read_all_stats` see its progress.
+pub(super) async fn senders(rows: &mut SystemTable, client: &kv::Client, catalog: &CatalogSnapshot) -> SqlResult<()> {
+    let gateways = client.gateways().await?;
+    for session in gateways.iter().flat_map(|(_, gateway)| &gateway.sessions).filter(|session| session.is_walsender) {
+        rows.push(&[
+            ("pid", int4(session.pid as i32)),
+            ("usesysid", catalog.roles().named(&session.user).map_or(Datum::Null, |role| Datum::Oid(role.oid))),
+            ("usename", text(&session.user)),
+            ("application_name", text(&session.application_name)),
+        ]);
+        if sees(catalog, session) {
+            rows.amend(&client_columns(session));
+        }
+        if catalog.acts_as(catalog.user(), READ_ALL_STATS) {
+            progress(rows, session.sender);
+        }
+    }
+    Ok(())
+}
+
+fn progress(rows: &mut SystemTable, sender: Option<SenderStatus>) {
+    let state = sender.map_or("startup", |sender| if sender.is_streaming { "streaming" } else { "catchup" });
+    let sender = sender.unwrap_or_default();
+    // As in PostgreSQL, a client that has reported every message has no lag.
+    let lag = |reported: u64| match (1..sender.last_transaction_end).contains(&reported) {
+        true => text(format!("{} milliseconds", age(Lsn(reported), Lsn(sender.sent).restart_ts()).as_millis())),
+        false => Datum::Null,
+    };
+    rows.amend(&[
+        ("state", text(state)),
+        ("sent_lsn", position(sender.sent)),
+        ("write_lsn", position(sender.written)),
+        ("flush_lsn", position(sender.flushed)),
+        ("replay_lsn", position(sender.applied)),
+        ("write_lag", lag(sender.written)),
+        ("flush_lag", lag(sender.flushed)),
+        ("replay_lag", lag(sender.applied)),
+        ("sync_priority", int4(0)),
+        ("sync_state", text("async")),
+        ("reply_time", time(sender.reply_us)),
+    ]);
+}

@@ -1,0 +1,305 @@
+//! Fetches the rows of the cluster's monitoring views, such as `flaredb.regions`. Rows from PD's data are built here.
+
+use std::collections::BTreeMap;
+
+use catalog::{
+    CatalogSnapshot, Table,
+    error::SqlError,
+    name::PG_CATALOG,
+    snapshot::placement::DEFAULT_REPLICAS,
+    system_table::{SystemTable, text, truth},
+    types::Datum,
+};
+use proto::{
+    KeyRange, keyspace,
+    wire::{OperatorState, PeerRole, PlacementPolicy, RegionPlacement, RegionStatus, StoreState},
+};
+use table::codec::key_text::{HIDDEN, index_name, is_readable, shown_border, visible_part};
+
+use super::{
+    View, locks,
+    sessions::{self, Owners},
+};
+
+/// Number of regions fetched from PD per request.
+const PAGE: u32 = 1_000;
+
+pub(super) fn number(value: u64) -> Datum {
+    Datum::Int8(i64::try_from(value).unwrap_or(i64::MAX))
+}
+
+fn optional(value: Option<u64>) -> Datum {
+    value.map_or(Datum::Null, number)
+}
+
+/// Fetches the current rows of a monitoring view, such as `flaredb.regions` or `pg_locks`, from PD or the nodes.
+pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -> Result<SystemTable, SqlError> {
+    let tables: &[Table] = &catalog.tables().cloned().collect::<Vec<_>>();
+    let pd = &**client.pd();
+    let mut rows = match view {
+        View::PgLocks => SystemTable::of(PG_CATALOG, "pg_locks"),
+        View::PgStatActivity => SystemTable::of(PG_CATALOG, "pg_stat_activity"),
+        View::ReplicationSlots => SystemTable::of(PG_CATALOG, "pg_replication_slots"),
+        View::SlotStatistics => SystemTable::of(PG_CATALOG, "pg_stat_replication_slots"),
+        View::Senders => SystemTable::of(PG_CATALOG, "pg_stat_replication"),
+        View::CopyProgress => SystemTable::of(PG_CATALOG, "pg_stat_progress_copy"),
+        View::IndexProgress => SystemTable::of(PG_CATALOG, "pg_stat_progress_create_index"),
+        View::RewriteProgress => SystemTable::of(PG_CATALOG, "pg_stat_progress_cluster"),
+        _ => SystemTable::new(view.columns()),
+    };
+    match view {
+        View::Regions => {
+            let operators = pd.operators(false).await?;
+            let busy: BTreeMap<u64, u64> = operators.iter().map(|op| (op.region_id, op.id)).collect();
+            for status in all_regions(pd).await? {
+                region(&mut rows, &status, (catalog, tables), &busy);
+            }
+        }
+        View::RegionPeers => all_regions(pd).await?.iter().for_each(|status| peers(&mut rows, status)),
+        View::Placement => placement(&mut rows, catalog, pd).await?,
+        View::Stores => stores(&mut rows, pd).await?,
+        View::Operators => operators(&mut rows, pd).await?,
+        View::Statements => {
+            let all = gateway::statement_statistics::fetch(client).await?;
+            all.iter().for_each(|status| super::statements::statement(&mut rows, catalog, status));
+        }
+        View::ReplicationSlots | View::SlotStatistics => {
+            super::replication::slots(&mut rows, view, client, catalog).await?
+        }
+        View::Senders => super::replication::senders(&mut rows, client, catalog).await?,
+        View::NamespaceGrants => namespace_grants(&mut rows, catalog.roles()),
+        View::Subscriptions => super::subscriptions::subscriptions(&mut rows, client, catalog).await?,
+        View::Jobs => super::jobs::fetch(&mut rows, client, catalog, tables).await?,
+        View::CopyProgress | View::IndexProgress | View::RewriteProgress => {
+            for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {
+                sessions::progress(&mut rows, catalog, session, view);
+            }
+        }
+        View::Locks | View::PgLocks | View::Transactions | View::PgStatActivity => {
+            let (gateways, locks) = (client.gateways().await?, client.row_locks().await?);
+            let (mut sessions, mut uses) = (Vec::new(), Vec::new());
+            for (store, gateway) in gateways {
+                sessions.extend(gateway.sessions.into_iter().map(|session| (store, session)));
+                uses.extend(gateway.uses);
+            }
+            let owners = Owners::of(&sessions);
+            match view {
+                View::Locks => {
+                    locks
+                        .iter()
+                        .for_each(|(store, lock)| locks::lock(&mut rows, *store, lock, (catalog, tables), &owners));
+                    sessions.iter().for_each(|(store, session)| locks::safe_snapshot(&mut rows, *store, session));
+                }
+                View::PgLocks => {
+                    locks.iter().for_each(|(_, lock)| locks::pg_lock(&mut rows, lock, tables, &owners));
+                    uses.iter().for_each(|used| locks::pg_table_lock(&mut rows, used, catalog, &owners));
+                    locks::pg_transaction_locks(&mut rows, &sessions, (&locks, &uses));
+                }
+                View::Transactions => sessions::transactions(&mut rows, &sessions, &locks),
+                _ => sessions::activity(&mut rows, catalog, &sessions, &locks),
+            }
+        }
+    }
+    Ok(rows)
+}
+
+fn namespace_grants(rows: &mut SystemTable, roles: &catalog::Roles) {
+    for grant in &roles.namespace_grants {
+        rows.push(&[
+            ("namespace", text(&grant.namespace)),
+            ("grantee", text(if grant.role == 0 { "PUBLIC".to_owned() } else { roles.name_of(grant.role) })),
+            ("may_select", truth(grant.select)),
+            ("may_update", truth(grant.update)),
+        ]);
+    }
+}
+
+async fn all_regions(pd: &dyn kv::Pd) -> Result<Vec<RegionStatus>, SqlError> {
+    let (mut all, mut range) = (Vec::new(), KeyRange::default());
+    loop {
+        let page = pd.regions(&range, PAGE).await?;
+        let full = page.len() == PAGE as usize;
+        let end = page.last().and_then(|s| Some(s.region.as_ref()?.range.as_ref()?.end_key.clone()));
+        all.extend(page);
+        match end {
+            Some(end) if full && !end.is_empty() => range.start = end,
+            _ => return Ok(all),
+        }
+    }
+}
+
+fn hex(key: &[u8]) -> String {
+    key.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Returns the table whose key range contains `key`.
+pub(super) fn table_at<'a>(tables: &'a [Table], key: &[u8]) -> Option<&'a Table> {
+    let head: [u8; 8] = key.get(..8)?.try_into().ok()?;
+    let (space, storage) = head.split_at(4);
+    let word = |bytes: &[u8]| u32::from_be_bytes(bytes.try_into().unwrap_or_default());
+    let (space, storage) = (word(space), word(storage));
+    tables.iter().find(|t| space == keyspace::SQL_KEYSPACE && t.storage_id == storage)
+}
+
+/// Formats a key as its columns' values, if the current user may read them.
+pub(super) fn pretty((catalog, tables): (&CatalogSnapshot, &[Table]), key: &[u8]) -> Datum {
+    match table_at(tables, key) {
+        Some(table) if key.len() <= keyspace::PREFIX_LEN => text(format!("start of {}", table.shown_name())),
+        Some(table) if is_readable(catalog, table, key) => text(shown_border(table, key)),
+        Some(_) => text(HIDDEN),
+        None => Datum::Null,
+    }
+}
+
+fn region(
+    rows: &mut SystemTable,
+    status: &RegionStatus,
+    (catalog, tables): (&CatalogSnapshot, &[Table]),
+    busy: &BTreeMap<u64, u64>,
+) {
+    let region = status.region.clone().unwrap_or_default();
+    let (range, epoch) = (region.range.unwrap_or_default(), region.epoch.unwrap_or_default());
+    let load = status.load.unwrap_or_default();
+    let table = table_at(tables, &range.start_key);
+    // The names of all tables that overlap the region, in key order.
+    let whole = KeyRange::from(range.clone());
+    let inside = |t: &&Table| keyspace::table_range(keyspace::SQL_KEYSPACE, t.storage_id).intersect(&whole).is_some();
+    let mut here: Vec<_> = tables.iter().filter(inside).collect();
+    here.sort_by_key(|t| t.storage_id);
+    let names: Vec<_> = here.into_iter().map(|t| t.shown_name()).collect();
+    let RegionPlacement { policy, violations } = status.placement.as_deref().cloned().unwrap_or_default();
+    let index = table.filter(|_| range.start_key.len() >= keyspace::PREFIX_LEN).and_then(|t| {
+        let secondary = index_name(t, &range.start_key).map(str::to_owned);
+        secondary.or_else(|| t.primary_key.clone())
+    });
+    let visible = |key: &[u8]| text(hex(visible_part(catalog, table_at(tables, key).map(|table| &**table), key)));
+    rows.push(&[
+        ("region_id", number(region.id)),
+        ("start_key", visible(&range.start_key)),
+        ("end_key", visible(&range.end_key)),
+        ("table_schema", table.map_or(Datum::Null, |t| text(&t.schema))),
+        ("table_name", table.map_or(Datum::Null, |t| text(&t.name))),
+        ("table_names", text(names.join(","))),
+        ("index_name", index.map_or(Datum::Null, text)),
+        ("start_pretty", pretty((catalog, tables), &range.start_key)),
+        ("end_pretty", pretty((catalog, tables), &range.end_key)),
+        ("conf_version", number(epoch.conf_ver)),
+        ("version", number(epoch.version)),
+        ("leader_store", optional(status.leader.map(|l| l.store_id))),
+        ("term", number(status.term)),
+        ("applied_index", number(status.applied_index)),
+        ("committed_index", number(status.committed_index)),
+        ("approximate_bytes", number(status.approximate_bytes)),
+        ("approximate_rows", number(status.approximate_keys)),
+        ("reads_per_s", number(load.reads_per_s)),
+        ("writes_per_s", number(load.writes_per_s)),
+        ("operator_id", optional(busy.get(&region.id).copied())),
+        ("violations", text_or_null(&violations.join("; "))),
+    ]);
+    rows.amend(&policy_columns(&policy.unwrap_or_default()));
+}
+
+fn text_or_null(value: &str) -> Datum {
+    if value.is_empty() { Datum::Null } else { text(value) }
+}
+
+fn policy_columns(policy: &PlacementPolicy) -> [(&'static str, Datum); 3] {
+    let replicas = if policy.replicas == 0 { DEFAULT_REPLICAS } else { policy.replicas };
+    [
+        ("replicas", Datum::Int4(i32::try_from(replicas).unwrap_or(i32::MAX))),
+        ("constraints", text_or_null(&policy.constraints)),
+        ("leader_preference", text_or_null(&policy.leader_preference)),
+    ]
+}
+
+async fn placement(rows: &mut SystemTable, catalog: &CatalogSnapshot, pd: &dyn kv::Pd) -> Result<(), SqlError> {
+    let mut push = |scope: &str, table: Option<&Table>, policy: &PlacementPolicy| {
+        rows.push(&[
+            ("scope", text(scope)),
+            ("table_schema", table.map_or(Datum::Null, |table| text(&table.schema))),
+            ("table_name", table.map_or(Datum::Null, |table| text(&table.name))),
+        ]);
+        rows.amend(&policy_columns(policy));
+    };
+    let default = catalog.default_policy()?;
+    push("cluster", None, &(&default).into());
+    // The system tables' placement policy cannot be computed from one database's catalog. The cluster's first region
+    // has the same policy, so report that region's.
+    let first = pd.regions(&KeyRange::default(), 1).await?.pop();
+    push("system", None, &first.and_then(|status| status.placement?.policy).unwrap_or_default());
+    for table in catalog.tables() {
+        if let Some(policy) = catalog.policy_of(table.id, &default)? {
+            push("table", Some(table), &(&policy).into());
+        }
+    }
+    Ok(())
+}
+
+fn peers(rows: &mut SystemTable, status: &RegionStatus) {
+    for peer in status.region.iter().flat_map(|r| &r.peers) {
+        let leads = status.leader.is_some_and(|l| l.id == peer.id);
+        let progress = status.progress.iter().find(|p| p.peer_id == peer.id);
+        let role = match peer.role() {
+            PeerRole::Voter => "voter",
+            PeerRole::Learner => "learner",
+            PeerRole::IncomingVoter => "incoming voter",
+            PeerRole::DemotingVoter => "demoting voter",
+        };
+        let behind = progress.map(|p| status.committed_index.saturating_sub(p.matched));
+        rows.push(&[
+            ("region_id", number(status.region.as_ref().map_or(0, |r| r.id))),
+            ("peer_id", number(peer.id)),
+            ("store_id", number(peer.store_id)),
+            ("role", text(role)),
+            ("is_leader", truth(leads)),
+            ("is_active", if leads { truth(true) } else { progress.map_or(Datum::Null, |p| truth(p.active)) }),
+            ("entries_behind", if leads { number(0) } else { optional(behind) }),
+            ("needs_snapshot", truth(progress.is_some_and(|p| p.needs_snapshot))),
+        ]);
+    }
+}
+
+async fn stores(rows: &mut SystemTable, pd: &dyn kv::Pd) -> Result<(), SqlError> {
+    for status in pd.stores().await? {
+        let store = status.store.unwrap_or_default();
+        let load = status.load.unwrap_or_default();
+        let state = StoreState::try_from(store.state).unwrap_or(StoreState::Up).as_str_name();
+        let labels: BTreeMap<_, _> = store.labels.iter().collect();
+        let labels: Vec<_> = labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        rows.push(&[
+            ("store_id", number(store.id)),
+            ("address", text(&store.address)),
+            ("sql_address", text(&store.sql_address)),
+            ("http_address", text(&store.http_address)),
+            ("state", text(state.trim_start_matches("STORE_STATE_").to_lowercase())),
+            ("labels", text(labels.join(","))),
+            ("replicas", number(status.regions)),
+            ("leaders", number(status.leaders)),
+            ("capacity_bytes", number(status.capacity_bytes)),
+            ("available_bytes", number(status.available_bytes)),
+            ("silent_ms", number(status.silent_ms)),
+            ("reads_per_s", number(load.reads_per_s)),
+            ("writes_per_s", number(load.writes_per_s)),
+        ]);
+    }
+    Ok(())
+}
+
+async fn operators(rows: &mut SystemTable, pd: &dyn kv::Pd) -> Result<(), SqlError> {
+    for op in pd.operators(true).await? {
+        let state = OperatorState::try_from(op.state).unwrap_or(OperatorState::Running).as_str_name();
+        rows.push(&[
+            ("operator_id", number(op.id)),
+            ("region_id", number(op.region_id)),
+            ("rule", text(&op.rule)),
+            ("state", text(state.trim_start_matches("OPERATOR_STATE_").to_lowercase())),
+            ("reason", text(&op.reason)),
+            ("steps", text(op.steps.join("; "))),
+            ("steps_done", number(u64::from(op.done))),
+            ("outcome", text(&op.outcome)),
+            ("age_ms", number(op.age_ms)),
+            ("ran_ms", number(op.ran_ms)),
+        ]);
+    }
+    Ok(())
+}

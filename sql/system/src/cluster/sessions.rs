@@ -1,0 +1,206 @@
+//! The rows of `pg_stat_activity`, the progress views and `flaredb.transactions`, for the sessions of all nodes.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
+
+use catalog::{
+    CatalogSnapshot, oids,
+    role::READ_ALL_STATS,
+    system_table::{SystemTable, int4, text},
+    types::Datum,
+};
+use proto::{
+    StoreId, Timestamp,
+    wire::{AdmissionWait, Progress, RowLockStatus, SessionState, SessionStatus},
+};
+
+use super::{View, rows::number};
+
+/// The sessions to which locks belong.
+pub(super) struct Owners {
+    /// The process id of each open transaction's session, by the transaction's start timestamp.
+    pids: BTreeMap<u64, u32>,
+    /// The id of each session's database, by process id.
+    databases: BTreeMap<u32, u32>,
+}
+
+impl Owners {
+    pub(super) fn of(sessions: &[(StoreId, SessionStatus)]) -> Self {
+        let names = |session: &SessionStatus| {
+            let pid = session.pid;
+            [session.transaction, session.advisory_owner].map(|owner| (owner, pid))
+        };
+        let owners = sessions.iter().flat_map(|(_, session)| names(session));
+        Owners {
+            pids: owners.filter(|(owner, _)| *owner != 0).collect(),
+            databases: sessions.iter().map(|(_, session)| (session.pid, session.database_id)).collect(),
+        }
+    }
+
+    /// Returns the process id of the session that runs `transaction`; NULL for an internal or just-ended transaction.
+    pub(super) fn pid(&self, transaction: u64) -> Datum {
+        self.pids.get(&transaction).map_or(Datum::Null, |pid| int4(*pid as i32))
+    }
+
+    /// Returns the oid of the database of the session with this process id; NULL if that session has just ended.
+    pub(super) fn database(&self, pid: u32) -> Datum {
+        self.databases.get(&pid).map_or(Datum::Null, |id| Datum::Oid(catalog::oids::database(*id)))
+    }
+
+    /// Like [`Owners::database`], for the session that runs `transaction`.
+    pub(super) fn database_of(&self, transaction: u64) -> Datum {
+        self.pids.get(&transaction).map_or(Datum::Null, |pid| self.database(*pid))
+    }
+}
+
+pub(super) fn time(us: u64) -> Datum {
+    if us == 0 { Datum::Null } else { Datum::TimestampTz(us as i64) }
+}
+
+fn state(session: &SessionStatus) -> Datum {
+    text(match session.state() {
+        SessionState::Idle => "idle",
+        SessionState::Active => "active",
+        SessionState::IdleInTransaction => "idle in transaction",
+        SessionState::IdleInFailedTransaction => "idle in transaction (aborted)",
+    })
+}
+
+fn backend_type(session: &SessionStatus) -> &'static str {
+    match session {
+        SessionStatus { is_walsender: true, .. } => "walsender",
+        SessionStatus { is_subscription_worker: true, .. } => "logical replication worker",
+        _ => "client backend",
+    }
+}
+
+fn query(session: &SessionStatus) -> Datum {
+    text(String::from_utf8_lossy(&session.query))
+}
+
+/// Adds the rows of `pg_stat_activity`. Without `pg_read_all_stats`, a user sees only the identifying columns of other
+/// roles' sessions.
+pub(super) fn activity(
+    rows: &mut SystemTable,
+    catalog: &CatalogSnapshot,
+    sessions: &[(StoreId, SessionStatus)],
+    locks: &[(StoreId, RowLockStatus)],
+) {
+    let waiting: BTreeSet<u64> = locks.iter().filter(|(_, lock)| !lock.granted).map(|(_, lock)| lock.owner).collect();
+    for (_, session) in sessions {
+        let wait_event = match () {
+            () if waiting.contains(&session.transaction) => Some(("Lock", "tuple")),
+            () if waiting.contains(&session.advisory_owner) => Some(("Lock", "advisory")),
+            () if !session.safe_snapshot_blockers.is_empty() => Some(("IPC", "SafeSnapshot")),
+            () => match session.admission_wait() {
+                AdmissionWait::Cpu => Some(("Admission", "CPU")),
+                AdmissionWait::Memory => Some(("Admission", "Memory")),
+                AdmissionWait::None => None,
+            },
+        };
+        let role = catalog.roles().named(&session.user).map(|role| role.oid);
+        let public = [
+            ("datid", Datum::Oid(oids::database(session.database_id))),
+            ("datname", text(&session.database)),
+            ("pid", int4(session.pid as i32)),
+            ("usesysid", role.map_or(Datum::Null, Datum::Oid)),
+            ("usename", text(&session.user)),
+            ("application_name", text(&session.application_name)),
+        ];
+        let private = [
+            ("xact_start", time(session.transaction_started_us)),
+            ("query_start", time(session.query_started_us)),
+            ("state_change", time(session.state_changed_us)),
+            ("wait_event_type", wait_event.map_or(Datum::Null, |(kind, _)| text(kind))),
+            ("wait_event", wait_event.map_or(Datum::Null, |(_, event)| text(event))),
+            ("state", state(session)),
+            ("query", query(session)),
+            ("backend_type", text(backend_type(session))),
+        ];
+        let private = [&client_columns(session)[..], &private[..]].concat();
+        let hidden = [("query", text("<insufficient privilege>"))];
+        rows.push(&[&public[..], if sees(catalog, session) { &private[..] } else { &hidden[..] }].concat());
+    }
+}
+
+/// Returns the columns that say from where and when a session has connected.
+pub(super) fn client_columns(session: &SessionStatus) -> [(&'static str, Datum); 3] {
+    let client: Option<SocketAddr> = session.client_address.parse().ok();
+    [
+        ("client_addr", client.map_or(Datum::Null, |client| text(client.ip().to_string()))),
+        ("client_port", client.map_or(Datum::Null, |client| int4(client.port().into()))),
+        ("backend_start", time(session.started_us)),
+    ]
+}
+
+/// Returns whether the current user may see a session's activity.
+pub(super) fn sees(catalog: &CatalogSnapshot, session: &SessionStatus) -> bool {
+    let role = catalog.roles().named(&session.user).map(|role| role.oid);
+    role.into_iter().chain([READ_ALL_STATS]).any(|role| catalog.acts_as(catalog.user(), role))
+}
+
+/// Adds a session's row to one of the three progress views. Columns that are not tracked are NULL.
+pub(super) fn progress(rows: &mut SystemTable, catalog: &CatalogSnapshot, session: &SessionStatus, view: View) {
+    let is_shown = |progress: &&Progress| match view {
+        View::IndexProgress => progress.index != 0,
+        _ => progress.index == 0 && progress.command.starts_with("COPY") == (view == View::CopyProgress),
+    };
+    let Some(progress) = session.progress.as_ref().filter(is_shown) else { return };
+    let oid = |id: u32| Datum::Oid(if id == 0 { 0 } else { oids::of(id) });
+    let mut row = vec![
+        ("pid", int4(session.pid as i32)),
+        ("datid", Datum::Oid(oids::database(session.database_id))),
+        ("datname", text(&session.database)),
+    ];
+    if sees(catalog, session) {
+        let phase = if progress.rows == 0 { "initializing" } else { "building index" };
+        row.extend([("relid", oid(progress.table)), ("command", text(&progress.command))]);
+        row.extend((view == View::CopyProgress).then(|| ("tuples_excluded", number(progress.excluded_rows))));
+        row.extend(match view {
+            View::RewriteProgress => [
+                ("phase", text("writing new heap")),
+                ("heap_tuples_scanned", number(progress.rows)),
+                ("heap_tuples_written", number(progress.rows)),
+            ],
+            View::IndexProgress => {
+                [("index_relid", oid(progress.index)), ("phase", text(phase)), ("tuples_done", number(progress.rows))]
+            }
+            _ => [
+                ("type", text("PIPE")),
+                ("bytes_processed", number(progress.bytes)),
+                ("tuples_processed", number(progress.rows)),
+            ],
+        });
+    }
+    rows.push(&row);
+}
+
+/// Adds a row to `flaredb.transactions` for each session that has an open transaction.
+pub(super) fn transactions(
+    rows: &mut SystemTable,
+    sessions: &[(StoreId, SessionStatus)],
+    locks: &[(StoreId, RowLockStatus)],
+) {
+    for (store, session) in sessions.iter().filter(|(_, session)| session.transaction != 0) {
+        let count = |granted: bool| {
+            let own =
+                |lock: &&(StoreId, RowLockStatus)| lock.1.owner == session.transaction && lock.1.granted == granted;
+            number(locks.iter().filter(own).count() as u64)
+        };
+        rows.push(&[
+            ("transaction", text(Timestamp(session.transaction).to_string())),
+            ("store_id", number(store.0)),
+            ("pid", int4(session.pid as i32)),
+            ("user_name", text(&session.user)),
+            ("application_name", text(&session.application_name)),
+            ("isolation", text(&session.isolation)),
+            ("state", state(session)),
+            ("started", time(session.transaction_started_us)),
+            ("locks_held", count(true)),
+            ("locks_wanted", count(false)),
+            ("statement", query(session)),
+        ]);
+    }
+}

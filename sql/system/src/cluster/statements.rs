@@ -1,0 +1,30 @@
+//! Builds the rows of `flaredb.statements`, the view with execution statistics for each statement.
+
+use catalog::{
+    CatalogSnapshot,
+    role::READ_ALL_STATS,
+    system_table::{SystemTable, int8, oid, text},
+    types::Datum,
+};
+use proto::wire::StatementStatus;
+
+use super::rows::number;
+
+/// Adds a statement's row. Without `pg_read_all_stats`, the text and query id of other roles' statements are hidden.
+pub(super) fn statement(rows: &mut SystemTable, catalog: &CatalogSnapshot, status: &StatementStatus) {
+    let sees = catalog.user() == status.role_oid || catalog.acts_as(catalog.user(), READ_ALL_STATS);
+    rows.push(&[
+        ("role_oid", oid(status.role_oid)),
+        ("database_oid", oid(status.database_oid)),
+        ("query_id", if sees { int8(status.query_id) } else { Datum::Null }),
+        ("query", text(if sees { &status.query } else { "<insufficient privilege>" })),
+        ("search_path", if sees { text(&status.search_path) } else { Datum::Null }),
+        ("calls", number(status.calls)),
+        ("rows", number(status.rows)),
+        ("total_ms", Datum::Float8(status.mean_ms * status.calls as f64)),
+        ("min_ms", Datum::Float8(status.min_ms)),
+        ("max_ms", Datum::Float8(status.max_ms)),
+        ("mean_ms", Datum::Float8(status.mean_ms)),
+        ("stddev_ms", Datum::Float8((status.squares / status.calls as f64).sqrt())),
+    ]);
+}

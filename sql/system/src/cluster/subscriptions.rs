@@ -1,0 +1,292 @@
+//! The rows of the system views about subscriptions and replication origins.
+
+use std::{sync::Arc, time::Duration};
+
+use catalog::{
+    CatalogSnapshot, Object,
+    error::{SqlResult, SqlState},
+    name::PG_CATALOG,
+    oids,
+    subscription::origin_name,
+    system_table::{SystemTable, int8, oid, text},
+    types::Datum,
+};
+use kv::{Client, Txn};
+use replication::{
+    Lsn,
+    subscription::{
+        origin::{self, Progress},
+        state::{self, Failure, Report, TablePhase, TableState},
+    },
+};
+
+/// The relations of `pg_catalog` that [`rows`] fills.
+pub const NAMES: [&str; 6] = [
+    "pg_replication_origin",
+    "pg_replication_origin_status",
+    "pg_stat_subscription",
+    "pg_stat_subscription_stats",
+    "pg_subscription",
+    "pg_subscription_rel",
+];
+/// The age from which a measured lag is out of date, so that its age is added to it. A running worker reports sooner.
+const STALE_AFTER: Duration = Duration::from_secs(10);
+
+/// The state of a subscription, for the console and the metrics.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SubscriptionStatus {
+    /// The subscription's name.
+    pub name: String,
+    /// The name of its database.
+    pub database: String,
+    /// False after DISABLE, or after an error with `disable_on_error`.
+    pub enabled: bool,
+    /// The number of tables whose first copy is not complete.
+    pub tables_copying: u32,
+    /// How far the tables are behind the publisher, by the two servers' clocks. `None` before the first stream.
+    pub lag: Option<Duration>,
+    /// The error that keeps the subscription or one of its tables from going on. It may hold the values of rows.
+    pub error: Option<String>,
+}
+
+/// All that is stored about a subscription.
+struct Overview<'a> {
+    object: &'a Object,
+    is_enabled: bool,
+    report: Report,
+    progress: Progress,
+    /// The states of the tables that still exist.
+    tables: Vec<TableState>,
+}
+
+fn time(us: u64) -> Datum {
+    if us == 0 { Datum::Null } else { Datum::TimestampTz(us.cast_signed()) }
+}
+
+fn lsn(position: u64) -> Datum {
+    if position == 0 { Datum::Null } else { text(Lsn(position).to_string()) }
+}
+
+fn optional(value: &str) -> Datum {
+    if value.is_empty() { Datum::Null } else { text(value) }
+}
+
+impl<'a> Overview<'a> {
+    /// Reads the subscriptions of one database at the snapshot of `txn`.
+    async fn all(txn: &Txn, catalog: &'a CatalogSnapshot) -> SqlResult<Vec<Overview<'a>>> {
+        let subscriptions = Vec::from_iter(catalog.subscriptions());
+        let origins = if subscriptions.is_empty() { Vec::new() } else { origin::all(txn).await? };
+        let mut all = Vec::new();
+        for (object, own) in subscriptions {
+            let (mut report, mut tables) = (state::report(txn, object.id).await?, state::tables(txn, object.id).await?);
+            tables.retain(|state| catalog.by_id(state.table).is_some());
+            let name = origin_name(object.id);
+            let found = origins.iter().find(|origin| origin.name == name);
+            let progress = match found {
+                Some(origin) => origin.progress(txn).await?.unwrap_or_default(),
+                None => {
+                    report.failure = Some(Failure {
+                        sqlstate: SqlState::UNDEFINED_OBJECT.0.to_owned(),
+                        message: format!("replication origin \"{name}\" does not exist"),
+                        detail: "The subscription was restored from a backup, or its origin was dropped.".to_owned(),
+                        ..Failure::default()
+                    });
+                    Progress::default()
+                }
+            };
+            all.push(Overview { object, is_enabled: own.enabled, report, progress, tables });
+        }
+        Ok(all)
+    }
+
+    /// Returns the process id of the worker, if it is running.
+    async fn pid(&self, client: &Client) -> SqlResult<Option<u32>> {
+        let worker = self.progress.holder.filter(|holder| holder.pid == self.report.activity.pid);
+        let Some(worker) = worker else { return Ok(None) };
+        Ok(worker.is_alive(client).await?.then_some(worker.pid))
+    }
+
+    fn tables_copying(&self) -> usize {
+        self.tables.iter().filter(|state| state.awaits_copy()).count()
+    }
+
+    /// Returns the lag at the time of `txn`.
+    fn lag(&self, txn: &Txn) -> Option<Duration> {
+        let activity = &self.report.activity;
+        let age = Duration::from_micros((txn.start_ts().physical_ms() * 1000).saturating_sub(activity.measured_us));
+        let is_stale = age > STALE_AFTER || activity.pid == 0;
+        (activity.measured_us > 0)
+            .then(|| Duration::from_micros(activity.lag_us) + if is_stale { age } else { Duration::ZERO })
+    }
+
+    fn state(&self, is_running: bool) -> &'static str {
+        match &self.report.failure {
+            _ if !self.is_enabled => "disabled",
+            Some(failure) if failure.is_transient => "retrying",
+            Some(_) => "failed",
+            None if is_running && self.report.activity.copied_table != 0 => "copying",
+            None if is_running && self.report.activity.sent_us != 0 => "streaming",
+            None => "starting",
+        }
+    }
+}
+
+/// Returns the rows of one of [`NAMES`]. `databases` has the catalog of the session's database, followed by those of
+/// the other databases that have a subscription.
+pub async fn rows(name: &str, databases: &[Arc<CatalogSnapshot>], txn: &Txn) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, name);
+    match name {
+        "pg_replication_origin" => {
+            for origin in origin::all(txn).await? {
+                rows.push(&[("roident", oid(origin.id)), ("roname", text(&origin.name))]);
+            }
+        }
+        "pg_replication_origin_status" => return origin_status(txn).await,
+        "pg_subscription" => {
+            for catalog in databases {
+                rows.extend(crate::table(catalog, PG_CATALOG, name)?.map_or(Vec::new(), |own| own.rows().to_vec()));
+            }
+        }
+        "pg_subscription_rel" => {
+            if let Some(catalog) = databases.first() {
+                Overview::all(txn, catalog).await?.iter().for_each(|own| tables(&mut rows, own));
+            }
+        }
+        _ => {
+            let newest = txn.client().begin().await?;
+            for catalog in databases {
+                for own in Overview::all(&newest, catalog).await? {
+                    if name == "pg_stat_subscription" {
+                        let pid = own.pid(txn.client()).await?;
+                        workers(&mut rows, &own, pid);
+                    } else {
+                        error_counts(&mut rows, &own);
+                    }
+                }
+            }
+        }
+    }
+    Ok(rows)
+}
+
+/// Returns `pg_replication_origin_status`: the newest progress of the origins that `txn` sees.
+pub async fn origin_status(txn: &Txn) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_replication_origin_status");
+    let newest = txn.client().begin().await?;
+    for origin in origin::all(txn).await? {
+        let Some(progress) = origin.progress(&newest).await? else { continue };
+        rows.push(&[
+            ("local_id", oid(origin.id)),
+            ("external_id", text(&origin.name)),
+            ("remote_lsn", text(Lsn(progress.remote_lsn).to_string())),
+            ("local_lsn", text(Lsn(progress.local_lsn).to_string())),
+        ]);
+    }
+    Ok(rows)
+}
+
+fn tables(rows: &mut SystemTable, own: &Overview<'_>) {
+    for state in &own.tables {
+        let letter = match state.phase() {
+            TablePhase::Waiting => "i",
+            TablePhase::Copying => "d",
+            TablePhase::Copied => "s",
+            TablePhase::Ready => "r",
+        };
+        rows.push(&[
+            ("srsubid", oid(oids::view(own.object.id))),
+            ("srrelid", oid(oids::of(state.table))),
+            ("srsubstate", text(letter)),
+            ("srsublsn", lsn(state.copied_lsn)),
+        ]);
+    }
+}
+
+/// Adds a subscription's row of `pg_stat_subscription`, and another one for the table that its worker is copying.
+fn workers(rows: &mut SystemTable, own: &Overview<'_>, pid: Option<u32>) {
+    let (activity, names) =
+        (&own.report.activity, [("subid", oid(oids::view(own.object.id))), ("subname", text(&own.object.name))]);
+    rows.push(&names);
+    let Some(pid) = pid.map(|pid| Datum::Int4(pid.cast_signed())) else { return };
+    let position = lsn(if activity.sent_us == 0 { 0 } else { activity.position.max(own.progress.remote_lsn) });
+    rows.amend(&[
+        ("pid", pid.clone()),
+        ("received_lsn", position.clone()),
+        ("last_msg_send_time", time(activity.sent_us)),
+        ("last_msg_receipt_time", time(activity.received_us)),
+        ("latest_end_lsn", position),
+        ("latest_end_time", time(activity.sent_us)),
+    ]);
+    if activity.copied_table != 0 {
+        rows.push(&names);
+        rows.amend(&[("pid", pid), ("relid", oid(oids::of(activity.copied_table)))]);
+    }
+}
+
+fn error_counts(rows: &mut SystemTable, own: &Overview<'_>) {
+    rows.push(&[
+        ("subid", oid(oids::view(own.object.id))),
+        ("subname", text(&own.object.name)),
+        ("apply_error_count", int8(own.report.apply_errors.cast_signed())),
+        ("sync_error_count", int8(own.report.copy_errors.cast_signed())),
+        ("stats_reset", time(own.report.reset_us)),
+    ]);
+}
+
+/// Fills `flaredb.subscriptions`. An error's texts may hold rows, so only the subscription's owner sees them.
+pub(crate) async fn subscriptions(rows: &mut SystemTable, client: &Client, catalog: &CatalogSnapshot) -> SqlResult<()> {
+    let txn = client.begin().await?;
+    for own in Overview::all(&txn, catalog).await? {
+        let pid = own.pid(client).await?;
+        rows.push(&[
+            ("name", text(&own.object.name)),
+            ("state", text(own.state(pid.is_some()))),
+            ("pid", pid.map_or(Datum::Null, |pid| Datum::Int4(pid.cast_signed()))),
+            ("tables", int8(own.tables.len() as i64)),
+            ("tables_copying", int8(own.tables_copying() as i64)),
+            ("applied_lsn", lsn(own.report.activity.position.max(own.progress.remote_lsn))),
+            ("lag_ms", own.lag(&txn).map_or(Datum::Null, |lag| int8(lag.as_millis() as i64))),
+            ("missing_rows", int8(own.report.missing_rows.cast_signed())),
+        ]);
+        let Some(failure) = &own.report.failure else { continue };
+        let may_read = catalog.acts_as(catalog.user(), catalog.subscription_owner(own.object));
+        let shown = |value: &str| optional(if may_read { value } else { "<insufficient privilege>" });
+        rows.amend(&[
+            ("error_code", text(&failure.sqlstate)),
+            ("error", shown(&failure.message)),
+            ("error_detail", shown(&failure.detail)),
+            ("error_context", shown(&failure.context)),
+            ("error_lsn", lsn(failure.lsn)),
+            ("error_time", time(failure.time_us)),
+        ]);
+    }
+    Ok(())
+}
+
+/// Returns the state of each subscription of a database.
+pub(crate) async fn status(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<Vec<SubscriptionStatus>> {
+    let txn = client.begin().await?;
+    let all = Overview::all(&txn, catalog).await?;
+    let status = |own: &Overview<'_>| SubscriptionStatus {
+        name: own.object.name.clone(),
+        database: catalog.own_database().name,
+        enabled: own.is_enabled,
+        tables_copying: own.tables_copying() as u32,
+        lag: own.lag(&txn),
+        error: own.report.failure.as_ref().map(|failure| match failure.detail.as_str() {
+            "" => failure.message.clone(),
+            detail => format!("{}: {detail}", failure.message),
+        }),
+    };
+    Ok(all.iter().map(status).collect())
+}
+
+/// Returns the state of the subscriptions of all databases. Asks no store if there are none.
+pub async fn status_of_all(gateway: &gateway::Gateway) -> SqlResult<Vec<SubscriptionStatus>> {
+    let mut all = Vec::new();
+    for database in replication::subscription::databases(&gateway.known_catalog()) {
+        let catalog = gateway.known_database(database.id);
+        all.extend(status(gateway.client(), &catalog).await?);
+    }
+    Ok(all)
+}

@@ -1,0 +1,86 @@
+//! pg_catalog and information_schema: PostgreSQL's system tables as views of the catalog snapshot.
+//!
+//! The columns are defined in `pg::relations`. The rows are built at execution time from the statement's snapshot.
+//! Tables for features that FlareDB lacks, such as foreign tables, are empty, so that the queries of psql and drivers
+//! still work. The system views are PostgreSQL's own queries over these tables (in the crate `pg`). For some views of
+//! server state, the crate `session` supplies the rows instead.
+//!
+//! To add a table, write a file with a function `rows` and list it in `TABLES`.
+
+pub mod access;
+pub mod builtin;
+pub mod cache;
+pub mod cluster;
+pub mod functions;
+pub mod object_address;
+pub mod objects;
+pub mod reader;
+pub mod relations;
+
+use std::sync::Arc;
+
+use catalog::{CatalogSnapshot, error::SqlResult, system_table::SystemTable};
+
+type Rows = fn(&CatalogSnapshot) -> SqlResult<SystemTable>;
+
+/// The system tables whose rows this crate builds. The crate `pg` supplies the rows of the [others](builtin).
+const TABLES: &[(&str, Rows)] = &[
+    ("pg_attrdef", relations::pg_attrdef::rows),
+    ("pg_attribute", relations::pg_attribute::rows),
+    ("pg_auth_members", access::pg_auth_members::rows),
+    ("pg_authid", access::pg_authid::rows),
+    ("pg_cast", objects::pg_cast::rows),
+    ("pg_class", relations::pg_class::rows),
+    ("pg_collation", objects::pg_collation::rows),
+    ("pg_constraint", relations::pg_constraint::rows),
+    ("pg_database", objects::pg_database::rows),
+    ("pg_db_role_setting", access::pg_db_role_setting::rows),
+    ("pg_default_acl", access::pg_default_acl::rows),
+    ("pg_depend", objects::pg_depend::rows),
+    ("pg_description", objects::pg_description::rows),
+    ("pg_enum", objects::pg_enum::rows),
+    ("pg_event_trigger", objects::pg_event_trigger::rows),
+    ("pg_extension", objects::pg_extension::rows),
+    ("pg_index", relations::pg_index::rows),
+    ("pg_inherits", relations::pg_inherits::rows),
+    ("pg_init_privs", access::pg_init_privs::rows),
+    ("pg_namespace", objects::pg_namespace::rows),
+    ("pg_partitioned_table", relations::pg_partitioned_table::rows),
+    ("pg_policy", access::pg_policy::rows),
+    ("pg_publication", objects::pg_publication::rows),
+    ("pg_publication_namespace", objects::pg_publication::schemas),
+    ("pg_publication_rel", objects::pg_publication::relations),
+    ("pg_publication_tables", objects::pg_publication::tables),
+    ("pg_rewrite", relations::pg_rewrite::rows),
+    ("pg_sequence", relations::pg_sequence::rows),
+    ("pg_shdescription", objects::pg_shdescription::rows),
+    ("pg_statistic_ext", relations::pg_statistic_ext::rows),
+    ("pg_subscription", objects::pg_subscription::rows),
+    ("pg_tablespace", objects::pg_tablespace::rows),
+    ("pg_trigger", relations::pg_trigger::rows),
+    ("pg_type", objects::pg_type::rows),
+];
+
+/// Returns a system table whose rows derive from the snapshot alone, or `None` for any other table.
+pub fn table(snapshot: &Arc<CatalogSnapshot>, schema: &str, name: &str) -> SqlResult<Option<Arc<SystemTable>>> {
+    cache::table(snapshot, name, || {
+        let mut table = match TABLES.iter().find(|(known, _)| *known == name) {
+            _ if schema != catalog::name::PG_CATALOG => None,
+            Some((_, rows)) => Some(rows(snapshot)?),
+            None => builtin::rows(snapshot, name)?,
+        };
+        match (&mut table, name) {
+            (Some(table), "pg_index") => table.extend(relations::system_indexes::INDEXES.clone()),
+            (Some(table), "pg_constraint") => table.extend(relations::system_indexes::CONSTRAINTS.clone()),
+            _ => {}
+        }
+        table.iter_mut().for_each(|table| _ = access::privileges::fill(snapshot, name, table));
+        Ok(table)
+    })
+}
+
+/// If `oid` is a TOAST table, its index, or an index of a system table, returns the oid of its table.
+pub fn table_of_internal_relation(catalog: &CatalogSnapshot, oid: u32) -> Option<u32> {
+    let of_toast = catalog::toast::ToastTable::with_oid(catalog, oid).map(|toast| toast.owner);
+    of_toast.or_else(|| Some(relations::system_indexes::find(oid)?.table.oid))
+}

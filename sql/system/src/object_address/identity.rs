@@ -1,0 +1,293 @@
+//! Finds the kind and the qualified name of the object at an address.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot,
+    error::{SqlError, SqlResult},
+    name::quoted,
+};
+use pg::{
+    Address,
+    dependencies::{
+        PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_OPCLASS, PG_OPERATOR, PG_OPFAMILY, PG_POLICY, PG_PROC,
+        PG_PUBLICATION_NAMESPACE, PG_PUBLICATION_REL, PG_REWRITE, PG_TRIGGER, PG_TYPE,
+    },
+    oid,
+};
+
+use super::{
+    DEFAULT_ACL_KINDS, NAMED_KINDS, PG_AMOP, PG_AMPROC, PG_CAST, PG_DEFAULT_ACL, PG_LARGEOBJECT, PG_TRANSFORM,
+    PG_USER_MAPPING, Row, class_of,
+};
+
+/// The types that have a name in the SQL standard, which needs no schema.
+const STANDARD_TYPES: [u32; 16] = [
+    oid::BIT,
+    oid::BOOL,
+    oid::BPCHAR,
+    oid::FLOAT4,
+    oid::FLOAT8,
+    oid::INT2,
+    oid::INT4,
+    oid::INT8,
+    oid::INTERVAL,
+    oid::NUMERIC,
+    oid::TIME,
+    oid::TIMESTAMP,
+    oid::TIMESTAMPTZ,
+    oid::TIMETZ,
+    oid::VARBIT,
+    oid::VARCHAR,
+];
+
+/// The names of an object, which do not depend on the search path.
+#[derive(Clone, Debug, Default)]
+pub struct ObjectIdentity {
+    /// The object's schema, if it has one of its own.
+    pub schema: Option<String>,
+    /// The object's name, if that is unique within its schema.
+    pub name: Option<String>,
+    /// The identity as one text, such as `a_check on public.t`.
+    pub text: String,
+    /// The names that `pg_get_object_address` takes.
+    pub names: Vec<String>,
+    /// The arguments that `pg_get_object_address` takes.
+    pub arguments: Vec<String>,
+}
+
+type Found = SqlResult<Option<ObjectIdentity>>;
+
+/// Returns the kind of the object at `address`, and its identity if it exists. Fails with XX000 for a class that is no
+/// system table of objects.
+pub fn identify(catalog: &Arc<CatalogSnapshot>, address: Address) -> SqlResult<(String, Option<ObjectIdentity>)> {
+    let names = NameReader(catalog);
+    if let Some(kind) = NAMED_KINDS.iter().find(|kind| class_of(kind.table) == address.class) {
+        let found =
+            names.with(kind.table, address.oid, |row| names.named(row, kind.name_column, kind.schema_column))?;
+        return Ok((kind.noun.to_owned(), found));
+    }
+    let with = |table: &str, read: &dyn Fn(&Row) -> Found| names.with(table, address.oid, read);
+    let (kind, found) = match address.class {
+        PG_CLASS => return names.relation_or_column(address),
+        PG_PROC => {
+            let letter = Row::by_oid(catalog, "pg_proc", address.oid)?.map(|row| row.letter("prokind"));
+            let kind = match letter {
+                None => "routine",
+                Some(b'a') => "aggregate",
+                Some(b'p') => "procedure",
+                Some(_) => "function",
+            };
+            (kind, with("pg_proc", &|row| names.routine(row))?)
+        }
+        PG_CONSTRAINT => match Row::by_oid(catalog, "pg_constraint", address.oid)? {
+            None => ("constraint", None),
+            Some(row) if row.oid("conrelid") == 0 => ("domain constraint", names.domain_constraint(&row)?),
+            Some(row) => ("table constraint", names.part(&row, "conname", "conrelid", true)?),
+        },
+        PG_TYPE => ("type", names.data_type(address.oid)?),
+        PG_CAST => ("cast", with("pg_cast", &|row| names.cast(row))?),
+        PG_ATTRDEF => ("default value", with("pg_attrdef", &|row| names.column_default(row))?),
+        PG_OPERATOR => ("operator", with("pg_operator", &|row| names.operator(row))?),
+        PG_OPCLASS => ("operator class", with("pg_opclass", &|row| names.of_method(row, "opc"))?),
+        PG_OPFAMILY => ("operator family", with("pg_opfamily", &|row| names.of_method(row, "opf"))?),
+        PG_AMOP => ("operator of access method", with("pg_amop", &|row| names.family_member(row, true))?),
+        PG_AMPROC => ("function of access method", with("pg_amproc", &|row| names.family_member(row, false))?),
+        PG_REWRITE => ("rule", with("pg_rewrite", &|row| names.part(row, "rulename", "ev_class", false))?),
+        PG_TRIGGER => ("trigger", with("pg_trigger", &|row| names.part(row, "tgname", "tgrelid", false))?),
+        PG_POLICY => ("policy", with("pg_policy", &|row| names.part(row, "polname", "polrelid", false))?),
+        PG_DEFAULT_ACL => ("default acl", with("pg_default_acl", &|row| names.default_acl(row))?),
+        PG_PUBLICATION_REL => {
+            let read = |row: &Row| names.published(names.relation(row.oid("prrelid"))?, row.oid("prpubid"));
+            ("publication relation", with("pg_publication_rel", &read)?)
+        }
+        PG_PUBLICATION_NAMESPACE => {
+            let read = |row: &Row| names.published(Some(plain(names.schema(row.oid("pnnspid"))?)), row.oid("pnpubid"));
+            ("publication namespace", with("pg_publication_namespace", &read)?)
+        }
+        PG_LARGEOBJECT => ("large object", Some(plain(address.oid.to_string()))),
+        PG_TRANSFORM => ("transform", None),
+        PG_USER_MAPPING => ("user mapping", None),
+        other => return Err(SqlError::internal(format!("unrecognized object class: {other}"))),
+    };
+    Ok((kind.to_owned(), found))
+}
+
+/// Returns the identity that consists of one unquoted name.
+fn plain(name: String) -> ObjectIdentity {
+    ObjectIdentity { text: name.clone(), names: vec![name], ..ObjectIdentity::default() }
+}
+
+/// Reads the names of objects from the system tables.
+struct NameReader<'a>(&'a Arc<CatalogSnapshot>);
+
+impl NameReader<'_> {
+    fn with(&self, table: &str, oid: u32, read: impl Fn(&Row) -> Found) -> Found {
+        Row::by_oid(self.0, table, oid)?.map_or(Ok(None), |row| read(&row))
+    }
+
+    fn name(&self, table: &str, column: &str, oid: u32) -> SqlResult<String> {
+        Ok(Row::by_oid(self.0, table, oid)?.map(|row| row.text(column).to_owned()).unwrap_or_default())
+    }
+
+    fn schema(&self, oid: u32) -> SqlResult<String> {
+        self.name("pg_namespace", "nspname", oid)
+    }
+
+    /// Returns the identity of an object with a unique name. `schema_column` is empty if it is in no schema.
+    fn named(&self, row: &Row, name_column: &str, schema_column: &str) -> Found {
+        let name = row.text(name_column).to_owned();
+        let schema = (!schema_column.is_empty()).then(|| self.schema(row.oid(schema_column))).transpose()?;
+        let alias = |schema: &String| {
+            if **schema == *self.0.searched().temporary { "pg_temp".to_owned() } else { schema.clone() }
+        };
+        let names = Vec::from_iter(schema.iter().map(alias).chain([name.clone()]));
+        let text = Vec::from_iter(names.iter().map(|part| quoted(part))).join(".");
+        Ok(Some(ObjectIdentity { schema, name: Some(name), text, names, arguments: Vec::new() }))
+    }
+
+    fn relation(&self, oid: u32) -> Found {
+        self.with("pg_class", oid, |row| self.named(row, "relname", "relnamespace"))
+    }
+
+    fn column(&self, relation: u32, number: i64) -> Found {
+        let columns = Row::matching(self.0, "pg_attribute", "attrelid", &pg::Value::Oid(relation))?;
+        let Some(column) = columns.iter().find(|row| row.number("attnum") == number) else { return Ok(None) };
+        Ok(self.relation(relation)?.map(|mut found| {
+            found.text = format!("{}.{}", found.text, quoted(column.text("attname")));
+            found.names.push(column.text("attname").to_owned());
+            found
+        }))
+    }
+
+    fn relation_or_column(&self, address: Address) -> SqlResult<(String, Option<ObjectIdentity>)> {
+        let Some(row) = Row::by_oid(self.0, "pg_class", address.oid)? else { return Ok(("relation".to_owned(), None)) };
+        let kind = match row.letter("relkind") {
+            b'i' | b'I' => "index",
+            b'S' => "sequence",
+            b't' => "toast table",
+            b'v' => "view",
+            b'm' => "materialized view",
+            b'c' => "composite type",
+            _ => "table",
+        };
+        Ok(match address.column as i32 {
+            0 => (kind.to_owned(), self.relation(address.oid)?),
+            number => (format!("{kind} column"), self.column(address.oid, number.into())?),
+        })
+    }
+
+    fn column_default(&self, row: &Row) -> Found {
+        let column = self.column(row.oid("adrelid"), row.number("adnum"))?;
+        Ok(column.map(|own| ObjectIdentity { text: format!("for {}", own.text), schema: None, name: None, ..own }))
+    }
+
+    /// Returns the identity of a relation's constraint, rule, trigger or policy.
+    fn part(&self, row: &Row, name_column: &str, relation_column: &str, has_schema: bool) -> Found {
+        let name = row.text(name_column);
+        Ok(self.relation(row.oid(relation_column))?.map(|relation| ObjectIdentity {
+            schema: relation.schema.filter(|_| has_schema),
+            name: None,
+            text: format!("{} on {}", quoted(name), relation.text),
+            names: [relation.names, vec![name.to_owned()]].concat(),
+            arguments: Vec::new(),
+        }))
+    }
+
+    fn data_type(&self, oid: u32) -> Found {
+        let Some(row) = Row::by_oid(self.0, "pg_type", oid)? else { return Ok(None) };
+        let Some(mut found) = self.named(&row, "typname", "typnamespace")? else { return Ok(None) };
+        let element = Row::by_oid(self.0, "pg_type", row.oid("typelem"))?.filter(|own| own.oid("typarray") == oid);
+        if let Some(element) = element {
+            found.text = format!("{}[]", self.type_text(element.oid("oid"))?);
+        } else if STANDARD_TYPES.contains(&oid) {
+            found.text = pg::types::shown(oid);
+        }
+        Ok(Some(ObjectIdentity { names: vec![found.text.clone()], ..found }))
+    }
+
+    fn type_text(&self, oid: u32) -> SqlResult<String> {
+        Ok(self.data_type(oid)?.map_or_else(|| "NONE".to_owned(), |found| found.text))
+    }
+
+    fn domain_constraint(&self, row: &Row) -> Found {
+        let name = row.text("conname");
+        Ok(self.data_type(row.oid("contypid"))?.map(|domain| ObjectIdentity {
+            name: None,
+            text: format!("{} on {}", quoted(name), domain.text),
+            arguments: vec![name.to_owned()],
+            ..domain
+        }))
+    }
+
+    fn routine(&self, row: &Row) -> Found {
+        let arguments = row.oids("proargtypes").into_iter().map(|oid| self.type_text(oid));
+        let arguments = arguments.collect::<SqlResult<Vec<_>>>()?;
+        let Some(found) = self.named(row, "proname", "pronamespace")? else { return Ok(None) };
+        Ok(Some(ObjectIdentity {
+            name: None,
+            text: format!("{}({})", found.text, arguments.join(",")),
+            arguments,
+            ..found
+        }))
+    }
+
+    fn operator(&self, row: &Row) -> Found {
+        let Some(found) = self.named(row, "oprname", "oprnamespace")? else { return Ok(None) };
+        let (left, right) = (self.type_text(row.oid("oprleft"))?, self.type_text(row.oid("oprright"))?);
+        let text = format!("{}.{}({left},{right})", quoted(&found.names[0]), row.text("oprname"));
+        let arguments = if row.oid("oprleft") == 0 { vec![right] } else { vec![left, right] };
+        Ok(Some(ObjectIdentity { name: None, text, arguments, ..found }))
+    }
+
+    fn cast(&self, row: &Row) -> Found {
+        let (source, target) = (self.type_text(row.oid("castsource"))?, self.type_text(row.oid("casttarget"))?);
+        Ok(Some(ObjectIdentity { text: format!("({source} AS {target})"), arguments: vec![target], ..plain(source) }))
+    }
+
+    /// Returns the identity of an operator class or family. The names of its columns begin with `prefix`.
+    fn of_method(&self, row: &Row, prefix: &str) -> Found {
+        let method = self.name("pg_am", "amname", row.oid(&format!("{prefix}method")))?;
+        Ok(self.named(row, &format!("{prefix}name"), &format!("{prefix}namespace"))?.map(|mut found| {
+            found.text = format!("{} USING {}", found.text, quoted(&method));
+            found.names.insert(0, method);
+            found
+        }))
+    }
+
+    fn family_member(&self, row: &Row, is_operator: bool) -> Found {
+        let (noun, prefix, number) =
+            if is_operator { ("operator", "amop", "amopstrategy") } else { ("function", "amproc", "amprocnum") };
+        let (number, column) = (row.number(number), |name: &str| row.oid(&format!("{prefix}{name}")));
+        let (left, right) = (self.type_text(column("lefttype"))?, self.type_text(column("righttype"))?);
+        Ok(self.with("pg_opfamily", column("family"), |row| self.of_method(row, "opf"))?.map(|family| ObjectIdentity {
+            text: format!("{noun} {number} ({left}, {right}) of {}", family.text),
+            names: [family.names, vec![number.to_string()]].concat(),
+            arguments: vec![left, right],
+            ..ObjectIdentity::default()
+        }))
+    }
+
+    fn default_acl(&self, row: &Row) -> Found {
+        let (letter, mut found) = (row.letter("defaclobjtype"), plain(self.0.roles().name_of(row.oid("defaclrole"))));
+        found.text = format!("for role {}", quoted(&found.text));
+        if row.oid("defaclnamespace") != 0 {
+            let schema = self.schema(row.oid("defaclnamespace"))?;
+            found.text = format!("{} in schema {}", found.text, quoted(&schema));
+            found.names.push(schema);
+        }
+        let objects = DEFAULT_ACL_KINDS.iter().find(|(known, _)| *known == letter).map_or("", |(_, objects)| objects);
+        let (text, arguments) = (format!("{} on {objects}", found.text), vec![char::from(letter).to_string()]);
+        Ok(Some(ObjectIdentity { text, arguments, ..found }))
+    }
+
+    fn published(&self, member: Option<ObjectIdentity>, publication: u32) -> Found {
+        let publication = self.name("pg_publication", "pubname", publication)?;
+        Ok(member.map(|member| ObjectIdentity {
+            text: format!("{} in publication {publication}", member.text),
+            names: member.names,
+            arguments: vec![publication],
+            ..ObjectIdentity::default()
+        }))
+    }
+}

@@ -1,0 +1,382 @@
+//! Finds the address of an object by its kind and its name.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, analyzer_catalog,
+    error::{SqlError, SqlResult, SqlState},
+    name::PG_CATALOG,
+    oids,
+    role::acl,
+    types::Datum,
+};
+use pg::{
+    Address, Value,
+    authority::Authority,
+    ddl::ObjectReference,
+    dependencies::{
+        PG_ATTRDEF, PG_CONSTRAINT, PG_OPERATOR, PG_PROC, PG_PUBLICATION_NAMESPACE, PG_PUBLICATION_REL, PG_TYPE,
+    },
+};
+
+use super::{
+    DEFAULT_ACL_KINDS, NAMED_KINDS, NamedKind, PG_CAST, PG_DEFAULT_ACL, PG_LARGEOBJECT, Row, class_of, invalid,
+};
+use crate::functions::FunctionCatalog;
+
+/// The kinds of relations, each with its letters in `pg_class.relkind`.
+const RELATION_KINDS: [(&str, &[u8]); 6] = [
+    ("table", b"rp"),
+    ("index", b"iI"),
+    ("sequence", b"S"),
+    ("view", b"v"),
+    ("materialized view", b"m"),
+    ("foreign table", b"f"),
+];
+/// The other kinds that `pg_get_object_address` takes, apart from [`NAMED_KINDS`].
+const OTHER_KINDS: &str = "aggregate, cast, default acl, default value, domain constraint, foreign table column, \
+    function, function of access method, large object, operator, operator class, operator family, \
+    operator of access method, policy, procedure, publication namespace, publication relation, rule, table column, \
+    table constraint, transform, trigger, type, user mapping";
+/// The kinds that `pg_identify_object` returns and `pg_get_object_address` does not take.
+const UNSUPPORTED_KINDS: &str = "composite type, composite type column, index column, materialized view column, \
+    sequence column, toast table, toast table column, view column";
+
+/// Fails with 22023 unless `pg_get_object_address` takes this kind of object.
+pub(super) fn check_kind(kind: &str) -> SqlResult<()> {
+    let known = NAMED_KINDS.iter().map(|own| own.noun).chain(RELATION_KINDS.map(|(noun, _)| noun));
+    if known.chain(OTHER_KINDS.split(", ")).any(|known| known == kind) {
+        return Ok(());
+    }
+    let why = if UNSUPPORTED_KINDS.split(", ").any(|known| known == kind) { "unsupported" } else { "unrecognized" };
+    Err(invalid(format!("{why} object type \"{kind}\"")))
+}
+
+/// Fails with 22023 if a reference has too few or too many names or arguments for its kind.
+pub(super) fn check_lengths(reference: &ObjectReference) -> SqlResult<()> {
+    let kind = reference.kind.as_str();
+    let (names, arguments) = (reference.names.len(), reference.arguments.as_ref().map_or(0, Vec::len));
+    let is_typed = matches!(kind, "type" | "cast" | "transform" | "domain constraint" | "large object");
+    let is_member = kind.ends_with("of access method");
+    let has_one_name = is_typed
+        || matches!(kind, "user mapping" | "publication namespace")
+        || NAMED_KINDS.iter().any(|known| known.noun == kind && known.schema_column.is_empty());
+    let least_names = if is_member { 3 } else { 1 + usize::from(matches!(kind, "operator class" | "operator family")) };
+    let wanted_arguments = match kind {
+        "cast" | "default acl" | "domain constraint" | "transform" | "user mapping" => 1,
+        "publication namespace" | "publication relation" => 1,
+        _ if is_member || kind == "operator" => 2,
+        _ => arguments,
+    };
+    Err(invalid(match names {
+        0 if !is_typed => "name list length must be at least 1".to_owned(),
+        _ if has_one_name && names != 1 => "name list length must be exactly 1".to_owned(),
+        _ if names < least_names => format!("name list length must be at least {least_names}"),
+        _ if arguments != wanted_arguments => format!("argument list length must be exactly {wanted_arguments}"),
+        _ => return Ok(()),
+    }))
+}
+
+/// Returns the address of the object that `reference` names under the catalog's search path. Fails with 3F000 for an
+/// unknown schema, with 42704, 42P01, 42703 or 42883 for an unknown object, and with 42809 for one of another kind.
+pub fn resolve(catalog: &Arc<CatalogSnapshot>, reference: &ObjectReference) -> SqlResult<Address> {
+    let (lookup, kind, names) = (NameResolver(catalog), reference.kind.as_str(), &reference.names[..]);
+    let arguments = reference.arguments.as_deref().unwrap_or_default();
+    let [first, argument] = [names, arguments].map(|list| list.first().map_or("", String::as_str));
+    if let Some(kind) = NAMED_KINDS.iter().find(|known| known.noun == kind) {
+        return lookup.named(kind, names);
+    }
+    match kind {
+        "table column" | "foreign table column" | "default value" => lookup.column(kind, names),
+        "function" | "procedure" | "aggregate" | "routine" => {
+            lookup.routine(kind, names, reference.arguments.as_deref())
+        }
+        "type" => lookup.data_type(first).map(|oid| Address::new(PG_TYPE, oid)),
+        "cast" => lookup.cast(lookup.data_type(first)?, lookup.data_type(argument)?),
+        "domain constraint" => lookup.domain_constraint(lookup.data_type(first)?, argument),
+        "table constraint" => lookup.part("constraint", "table", names, ["pg_constraint", "conrelid", "conname"]),
+        "rule" => lookup.part(kind, "relation", names, ["pg_rewrite", "ev_class", "rulename"]),
+        "trigger" => lookup.part(kind, "table", names, ["pg_trigger", "tgrelid", "tgname"]),
+        "policy" => lookup.part(kind, "table", names, ["pg_policy", "polrelid", "polname"]),
+        "operator" => lookup.operator(names, arguments),
+        "operator class" => lookup.of_method(kind, "pg_opclass", "opc", names),
+        "operator family" => lookup.of_method(kind, "pg_opfamily", "opf", names),
+        "operator of access method" => lookup.family_member(["operator", "amop", "amopstrategy"], names, arguments),
+        "function of access method" => lookup.family_member(["function", "amproc", "amprocnum"], names, arguments),
+        "default acl" => lookup.default_acl(names, argument),
+        "publication relation" | "publication namespace" => lookup.published(kind, names, argument),
+        "large object" => {
+            let oid = pg::io::plain_input(pg::oid::OID, first)?;
+            Ok(Address::new(PG_LARGEOBJECT, oid.as_oid().unwrap_or(0)))
+        }
+        "transform" => {
+            let shown = lookup.shown_type(lookup.data_type(first)?);
+            lookup.by_name("language", argument)?;
+            Err(missing(format!("transform for type {shown} language \"{argument}\"")))
+        }
+        "user mapping" => Err(missing(format!("user mapping for user \"{first}\" on server \"{argument}\""))),
+        _ => lookup.relation_of_kind(kind, names),
+    }
+}
+
+fn missing(what: String) -> SqlError {
+    SqlError::new(SqlState::UNDEFINED_OBJECT, what + " does not exist")
+}
+
+/// Resolves names under a session's search path.
+struct NameResolver<'a>(&'a Arc<CatalogSnapshot>);
+
+impl NameResolver<'_> {
+    fn rows(&self, table: &str, column: &str, oid: u32) -> SqlResult<Vec<Row>> {
+        Row::matching(self.0, table, column, &Value::Oid(oid))
+    }
+
+    /// Returns the oids of the schemas in which to search for a name, in order, and the name's last part.
+    fn search_path<'n>(&self, names: &'n [String], is_relation: bool) -> SqlResult<(Vec<u32>, &'n str)> {
+        let (catalog, whole) = (self.0, names.join("."));
+        match names {
+            [name] => {
+                let mut schemas = catalog.schemas();
+                if !schemas.iter().any(|schema| schema == PG_CATALOG) {
+                    let is_temporary = |schema: &&String| ***schema == *catalog.searched().temporary;
+                    let at = schemas.iter().take_while(is_temporary).count();
+                    schemas.insert(at, PG_CATALOG.to_owned());
+                }
+                Ok((schemas.iter().map(|schema| oids::schema_of(catalog, schema)).collect(), name.as_str()))
+            }
+            [database, _, _] if *database != catalog.own_database().name => {
+                let shown = if is_relation { format!("\"{whole}\"") } else { whole };
+                let message = format!("cross-database references are not implemented: {shown}");
+                Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+            }
+            [schema, name] | [_, schema, name] => {
+                let schema = catalog.securable_schema(catalog.searched().meant(schema))?;
+                catalog.check(&schema, acl::USAGE).map(|()| (vec![schema.oid], name.as_str()))
+            }
+            _ => {
+                let noun = if is_relation { "relation" } else { "qualified" };
+                Err(SqlError::syntax(format!("improper {noun} name (too many dotted names): {whole}")))
+            }
+        }
+    }
+
+    /// Returns the rows of a system table that have this name, in the order of the search path. `columns` are those of
+    /// the name and of the schema.
+    fn visible(&self, table: &str, columns: [&str; 2], names: &[String]) -> SqlResult<Vec<Row>> {
+        let (schemas, name) = self.search_path(names, table == "pg_class")?;
+        let rank = |row: &Row| schemas.iter().position(|schema| *schema == row.oid(columns[1]));
+        let mut rows = Row::matching(self.0, table, columns[0], &Value::text(name))?;
+        rows.retain(|row| rank(row).is_some());
+        rows.sort_by_key(rank);
+        Ok(rows)
+    }
+
+    fn named(&self, kind: &NamedKind, names: &[String]) -> SqlResult<Address> {
+        let whole = names.join(".");
+        let rows = match kind.schema_column {
+            "" => Row::matching(self.0, kind.table, kind.name_column, &Value::text(whole.as_str()))?,
+            schema_column => self.visible(kind.table, [kind.name_column, schema_column], names)?,
+        };
+        let message = format!("{} \"{whole}\" does not exist", kind.noun);
+        rows.first().map(|row| Address::new(class_of(kind.table), row.oid("oid"))).ok_or_else(|| match kind.noun {
+            "schema" => SqlError::new(SqlState::INVALID_SCHEMA_NAME, message),
+            "database" => SqlError::new(SqlState::INVALID_CATALOG_NAME, message),
+            "collation" => missing(format!("collation \"{whole}\" for encoding \"UTF8\"")),
+            _ => SqlError::new(SqlState::UNDEFINED_OBJECT, message),
+        })
+    }
+
+    fn by_name(&self, kind: &str, name: &str) -> SqlResult<u32> {
+        Ok(resolve(self.0, &ObjectReference::new(kind, vec![name.to_owned()]))?.oid)
+    }
+
+    fn relation(&self, names: &[String]) -> SqlResult<Row> {
+        let found = self.visible("pg_class", ["relname", "relnamespace"], names)?.into_iter().next();
+        found.ok_or_else(|| SqlError::undefined_table(&names[names.len().saturating_sub(2)..].join(".")))
+    }
+
+    fn relation_of_kind(&self, kind: &str, names: &[String]) -> SqlResult<Address> {
+        let row = self.relation(names)?;
+        if RELATION_KINDS.iter().any(|(noun, letters)| *noun == kind && !letters.contains(&row.letter("relkind"))) {
+            let article = if kind == "index" { "an" } else { "a" };
+            let message = format!("\"{}\" is not {article} {kind}", row.text("relname"));
+            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
+        Ok(Address::relation(row.oid("oid")))
+    }
+
+    /// Resolves the name of a column, or of its default value.
+    fn column(&self, kind: &str, names: &[String]) -> SqlResult<Address> {
+        let Some((name, table)) = names.split_last().filter(|(_, table)| !table.is_empty()) else {
+            return Err(SqlError::syntax("column name must be qualified"));
+        };
+        let (relation, shown) = (self.relation(table)?.oid("oid"), table.join("."));
+        let columns = self.rows("pg_attribute", "attrelid", relation)?;
+        let number = columns.iter().find(|row| row.text("attname") == name).map(|row| row.number("attnum"));
+        let (found, what) = match kind {
+            "default value" => {
+                let defaults = self.rows("pg_attrdef", "adrelid", relation)?;
+                let own = defaults.iter().find(|row| Some(row.number("adnum")) == number);
+                (own.map(|row| Address::new(PG_ATTRDEF, row.oid("oid"))), "default value for column")
+            }
+            _ => (number.map(|number| Address { column: number as u32, ..Address::relation(relation) }), "column"),
+        };
+        let message = format!("{what} \"{name}\" of relation \"{shown}\" does not exist");
+        found.ok_or_else(|| SqlError::new(SqlState::UNDEFINED_COLUMN, message))
+    }
+
+    /// Resolves the name of a relation's constraint, rule, trigger or policy. `noun` and `holder` name it and its
+    /// relation in the error.
+    fn part(&self, noun: &str, holder: &str, names: &[String], [table, of, named]: [&str; 3]) -> SqlResult<Address> {
+        let Some((name, relation)) = names.split_last().filter(|(_, relation)| !relation.is_empty()) else {
+            return Err(SqlError::syntax("must specify relation and object name"));
+        };
+        let relation = self.relation(relation)?;
+        let found = self.rows(table, of, relation.oid("oid"))?.into_iter().find(|row| row.text(named) == name);
+        let found = found.map(|row| Address::new(class_of(table), row.oid("oid")));
+        found.ok_or_else(|| missing(format!("{noun} \"{name}\" for {holder} \"{}\"", relation.text("relname"))))
+    }
+
+    fn data_type(&self, text: &str) -> SqlResult<u32> {
+        // An array type's name is its element's name with a leading underscore, so load that name too.
+        let names = analyzer_catalog::for_definition(
+            &format!("{text} {}", text.replace("._", ".").trim_start_matches('_')),
+            self.0,
+        )?;
+        let facts = pg::SessionSnapshot { schemas: self.0.schemas(), ..pg::SessionSnapshot::default() };
+        Ok(pg::io::named_among(text, &names, &facts).map_err(|error| error.with_position(None))?.0)
+    }
+
+    fn data_types(&self, texts: &[String]) -> SqlResult<Vec<u32>> {
+        texts.iter().map(|text| self.data_type(text)).collect()
+    }
+
+    fn shown_type(&self, oid: u32) -> String {
+        match FunctionCatalog::of(self.0).type_name(&Datum::Oid(oid), &Datum::Null) {
+            Datum::Text(name) => name.as_str().to_owned(),
+            _ => oid.to_string(),
+        }
+    }
+
+    fn routine(&self, kind: &str, names: &[String], arguments: Option<&[String]>) -> SqlResult<Address> {
+        let types = arguments.map(|texts| self.data_types(texts)).transpose()?;
+        let candidates = self.visible("pg_proc", ["proname", "pronamespace"], names)?;
+        let found = candidates.iter().find(|row| types.as_ref().is_none_or(|types| row.oids("proargtypes") == *types));
+        let list = Vec::from_iter(types.iter().flatten().map(|oid| self.shown_type(*oid))).join(", ");
+        let shown = format!(
+            "{}({})",
+            names.join("."),
+            if list.is_empty() && kind == "aggregate" { "*" } else { list.as_str() }
+        );
+        let Some(found) = found else {
+            return Err(SqlError::new(SqlState::UNDEFINED_FUNCTION, format!("{kind} {shown} does not exist")));
+        };
+        let message = match (kind, found.letter("prokind")) {
+            ("function", b'p') => format!("{shown} is not a function"),
+            ("procedure", letter) if letter != b'p' => format!("{shown} is not a procedure"),
+            ("aggregate", letter) if letter != b'a' => format!("function {shown} is not an aggregate"),
+            _ => return Ok(Address::new(PG_PROC, found.oid("oid"))),
+        };
+        Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message))
+    }
+
+    /// Resolves the name of an operator. A prefix operator has one argument.
+    fn operator(&self, names: &[String], arguments: &[String]) -> SqlResult<Address> {
+        let mut types = self.data_types(arguments)?;
+        let (right, left) = (types.pop().unwrap_or(0), types.pop());
+        let candidates = self.visible("pg_operator", ["oprname", "oprnamespace"], names)?;
+        let found =
+            candidates.iter().find(|row| (row.oid("oprleft"), row.oid("oprright")) == (left.unwrap_or(0), right));
+        found.map(|row| Address::new(PG_OPERATOR, row.oid("oid"))).ok_or_else(|| {
+            let left = left.map(|oid| self.shown_type(oid) + " ").unwrap_or_default();
+            let message = format!("operator does not exist: {left}{} {}", names.join("."), self.shown_type(right));
+            SqlError::new(SqlState::UNDEFINED_FUNCTION, message)
+        })
+    }
+
+    fn cast(&self, source: u32, target: u32) -> SqlResult<Address> {
+        let found = self.rows("pg_cast", "castsource", source)?.into_iter().find(|row| row.oid("casttarget") == target);
+        found.map(|row| Address::new(PG_CAST, row.oid("oid"))).ok_or_else(|| {
+            missing(format!("cast from type {} to type {}", self.shown_type(source), self.shown_type(target)))
+        })
+    }
+
+    fn domain_constraint(&self, domain: u32, name: &str) -> SqlResult<Address> {
+        let found = self.rows("pg_constraint", "contypid", domain)?.into_iter().find(|row| row.text("conname") == name);
+        let found = found.map(|row| Address::new(PG_CONSTRAINT, row.oid("oid")));
+        found.ok_or_else(|| missing(format!("constraint \"{name}\" for domain {}", self.shown_type(domain))))
+    }
+
+    /// Resolves the name of an operator class or family, which begins with its access method.
+    fn of_method(&self, noun: &str, table: &str, prefix: &str, names: &[String]) -> SqlResult<Address> {
+        let (method, names) = names.split_first().ok_or_else(|| invalid("name list length must be at least 2"))?;
+        let [name, schema, of] = ["name", "namespace", "method"].map(|column| format!("{prefix}{column}"));
+        let oid = self.by_name("access method", method)?;
+        let found =
+            self.visible(table, [name.as_str(), schema.as_str()], names)?.into_iter().find(|row| row.oid(&of) == oid);
+        found.map(|row| Address::new(class_of(table), row.oid("oid"))).ok_or_else(|| {
+            let message = format!("{noun} \"{}\" does not exist for access method \"{method}\"", names.join("."));
+            SqlError::new(SqlState::UNDEFINED_OBJECT, message)
+        })
+    }
+
+    /// Resolves an operator or a function of an operator family. The last name is its number.
+    fn family_member(
+        &self,
+        [noun, prefix, numbers]: [&str; 3],
+        names: &[String],
+        types: &[String],
+    ) -> SqlResult<Address> {
+        let (number, names) = names.split_last().ok_or_else(|| invalid("name list length must be at least 3"))?;
+        let family = self.of_method("operator family", "pg_opfamily", "opf", names)?.oid;
+        let (number, wanted, table) =
+            (number.parse::<i64>().unwrap_or(0), self.data_types(types)?, format!("pg_{prefix}"));
+        let is_it = |row: &Row| {
+            let own = ["lefttype", "righttype"].map(|column| row.oid(&format!("{prefix}{column}")));
+            row.number(numbers) == number && wanted == own
+        };
+        let found = self.rows(&table, &format!("{prefix}family"), family)?.into_iter().find(is_it);
+        found.map(|row| Address::new(class_of(&table), row.oid("oid"))).ok_or_else(|| {
+            let family = format!("operator family {} for access method {}", names[1..].join("."), names[0]);
+            missing(format!("{noun} {number} ({}) of {family}", types.join(", ")))
+        })
+    }
+
+    /// Resolves default privileges. `names` are the role and, optionally, the schema.
+    fn default_acl(&self, names: &[String], objects: &str) -> SqlResult<Address> {
+        let written = objects.chars().next().unwrap_or_default();
+        let Some((letter, objects)) = DEFAULT_ACL_KINDS.into_iter().find(|(known, _)| char::from(*known) == written)
+        else {
+            return Err(invalid(format!("unrecognized default ACL object type \"{written}\""))
+                .with_hint("Valid object types are \"r\", \"S\", \"f\", \"T\", \"n\"."));
+        };
+        let (role, schema) = (names.first().map_or("", String::as_str), names.get(1));
+        let namespace = schema.map_or(0, |name| oids::schema_of(self.0, name));
+        let rows = self.rows("pg_default_acl", "defaclrole", self.0.roles().named(role).map_or(0, |own| own.oid))?;
+        let found =
+            rows.iter().find(|row| (row.oid("defaclnamespace"), row.letter("defaclobjtype")) == (namespace, letter));
+        found.map(|row| Address::new(PG_DEFAULT_ACL, row.oid("oid"))).ok_or_else(|| {
+            let place = schema.map(|name| format!(" in schema \"{name}\"")).unwrap_or_default();
+            missing(format!("default ACL for user \"{role}\"{place} on {objects}"))
+        })
+    }
+
+    /// Resolves the membership of a table or a schema in a publication.
+    fn published(&self, kind: &str, names: &[String], publication: &str) -> SqlResult<Address> {
+        let name = names.last().map_or("", String::as_str);
+        let (class, noun, member, [table, of, within]) = match kind {
+            "publication relation" => {
+                let member = self.relation(names)?.oid("oid");
+                (PG_PUBLICATION_REL, "relation", member, ["pg_publication_rel", "prrelid", "prpubid"])
+            }
+            _ => {
+                let member = self.by_name("schema", name)?;
+                (PG_PUBLICATION_NAMESPACE, "schema", member, ["pg_publication_namespace", "pnnspid", "pnpubid"])
+            }
+        };
+        let oid = self.by_name("publication", publication)?;
+        let found = self.rows(table, of, member)?.into_iter().find(|row| row.oid(within) == oid);
+        let found = found.map(|row| Address::new(class, row.oid("oid")));
+        found.ok_or_else(|| missing(format!("publication {noun} \"{name}\" in publication \"{publication}\"")))
+    }
+}

@@ -1,0 +1,75 @@
+//! `pg_collation`: the predefined and the user-defined collations.
+
+use catalog::{
+    CatalogSnapshot, analyzer_catalog,
+    error::{SqlError, SqlResult, SqlState},
+    name::PG_CATALOG,
+    oids,
+    system_table::{SystemTable, int4, oid, text, truth},
+    types::Datum,
+};
+use pg::{
+    ObjectKind,
+    collation::{CollationDefinition, KEY_VERSION, LocaleProvider, predefined},
+};
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_collation");
+    push(&mut rows, (oids::DEFAULT_COLLATION, "default", oids::PG_CATALOG_NAMESPACE), None);
+    for own in predefined() {
+        push(&mut rows, (own.oid, &own.name, oids::PG_CATALOG_NAMESPACE), Some(&own.definition));
+    }
+    for object in snapshot.of_kind(ObjectKind::Collation) {
+        let (names, own) = (analyzer_catalog::about(object.id, snapshot)?, oids::view(object.id));
+        push(
+            &mut rows,
+            (own, &object.name, oids::schema_of(snapshot, &object.schema)),
+            names.collation_definition(own),
+        );
+    }
+    Ok(rows)
+}
+
+/// Adds the row of a collation, given its oid, its name and its schema's oid. Only "default" has no definition.
+fn push(rows: &mut SystemTable, (own, name, schema): (u32, &str, u32), definition: Option<&CollationDefinition>) {
+    rows.push(&[
+        ("oid", oid(own)),
+        ("collname", text(name)),
+        ("collnamespace", oid(schema)),
+        ("collowner", oid(oids::OWNER)),
+        ("collprovider", text("d")),
+        ("collisdeterministic", truth(definition.is_none_or(|own| own.is_deterministic))),
+        ("collencoding", int4(-1)),
+    ]);
+    let Some(definition) = definition else { return };
+    let locale = || text(&definition.locale);
+    match definition.provider {
+        LocaleProvider::Icu => rows.amend(&[("collprovider", text("i")), ("colliculocale", locale())]),
+        LocaleProvider::Libc => {
+            rows.amend(&[("collprovider", text("c")), ("collcollate", locale()), ("collctype", locale())])
+        }
+    }
+    if definition.provider == LocaleProvider::Libc && ![oids::C_COLLATION, oids::POSIX_COLLATION].contains(&own) {
+        rows.amend(&[("collencoding", int4(crate::functions::UTF8_ENCODING as i32))]);
+    }
+    rows.amend(&[("collversion", version(!definition.is_bytewise()))]);
+}
+
+/// Returns the version of a collation or of a database's locale. Byte order has none.
+pub(crate) fn version(has_collator: bool) -> Datum {
+    if has_collator { text(KEY_VERSION) } else { Datum::Null }
+}
+
+/// Returns the version of the locale of the database with this id.
+pub(crate) fn database_version(snapshot: &CatalogSnapshot, database: u32) -> Datum {
+    version(snapshot.database_locale(database).collation().is_ok_and(|own| own.collator.is_some()))
+}
+
+/// Implements `pg_collation_actual_version`. Fails with 42704 for an unknown oid.
+pub(crate) fn actual_version(snapshot: &CatalogSnapshot, collation: u32) -> SqlResult<Datum> {
+    let names = snapshot.callable(std::iter::empty()).names()?;
+    let unknown =
+        || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("collation with OID {collation} does not exist"));
+    let found = names.collation(collation).ok_or_else(unknown)?;
+    Ok(version(found.collator.is_some() && collation != oids::DEFAULT_COLLATION))
+}

@@ -1,0 +1,23 @@
+//! `pg_event_trigger`: the triggers on DDL commands.
+
+use catalog::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids, system_table::SystemTable};
+use pg::{ObjectKind, Value};
+
+use crate::access::privileges;
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_event_trigger");
+    for object in snapshot.of_kind(ObjectKind::EventTrigger) {
+        let (Some(trigger), Some(function)) = (object.event_trigger(), object.objects.first()) else { continue };
+        rows.extend(vec![vec![
+            Value::Oid(oids::view(object.id)),
+            Value::Text(object.name.clone()),
+            Value::Text(trigger.event.clone()),
+            Value::Oid(oids::OWNER),
+            Value::Oid(oids::view(*function)),
+            Value::Char(trigger.enabled as u8),
+            if trigger.tags.is_empty() { Value::Null } else { privileges::array(trigger.tags.iter().cloned()) },
+        ]]);
+    }
+    Ok(rows)
+}

@@ -1,0 +1,35 @@
+//! `pg_extension`: the installed extensions, and PL/pgSQL.
+
+use catalog::{
+    CatalogSnapshot,
+    error::SqlResult,
+    name::PG_CATALOG,
+    oids,
+    system_table::{SystemTable, oid, text, truth},
+};
+
+use super::user_objects;
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_extension");
+    rows.push(&[
+        ("oid", oid(user_objects::PLPGSQL_EXTENSION)),
+        ("extname", text("plpgsql")),
+        ("extowner", oid(oids::OWNER)),
+        ("extnamespace", oid(oids::PG_CATALOG_NAMESPACE)),
+        ("extrelocatable", truth(false)),
+        ("extversion", text("1.0")),
+    ]);
+    for extension in snapshot.of_kind(pg::ObjectKind::Extension) {
+        let version = pg::extensions::named(&extension.name).map_or("", |known| known.version);
+        rows.push(&[
+            ("oid", oid(oids::view(extension.id))),
+            ("extname", text(extension.name.as_str())),
+            ("extowner", oid(oids::OWNER)),
+            ("extnamespace", oid(oids::schema_of(snapshot, &extension.schema))),
+            ("extrelocatable", truth(true)),
+            ("extversion", text(version)),
+        ]);
+    }
+    Ok(rows)
+}

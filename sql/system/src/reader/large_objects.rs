@@ -1,0 +1,85 @@
+//! The rows that large objects contribute to system tables.
+
+use catalog::{
+    CatalogSnapshot,
+    error::{SqlError, SqlResult, SqlState},
+    large_object::{LargeObjects, PG_LARGEOBJECT},
+    name::PG_CATALOG,
+    role::LAST_SYSTEM_OID,
+    system_table::SystemTable,
+};
+use pg::Value;
+
+use crate::access::privileges;
+
+/// `pg_class.oid` of `pg_authid`.
+const PG_AUTHID: u32 = 1260;
+/// The maximum number of bytes of a scan of `pg_largeobject`, whose rows are all held in memory.
+const MAX_PAGE_TABLE_BYTES: usize = 256 << 20;
+/// The memory that a row of `pg_largeobject` takes besides its data, in bytes.
+const ROW_BYTES: usize = 128;
+
+/// Returns `pg_largeobject_metadata`.
+pub async fn metadata(objects: &LargeObjects, snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut table = SystemTable::of(PG_CATALOG, "pg_largeobject_metadata");
+    for (oid, own) in objects.list(|_| true).await? {
+        table.extend(vec![vec![Value::Oid(oid), Value::Oid(own.owner), privileges::shown(snapshot, own.acl.as_ref())]]);
+    }
+    Ok(table)
+}
+
+/// Returns `pg_largeobject`, whose column `data` is NULL unless `with_data` is set. Fails with 54000 if too large.
+pub async fn pages(objects: &LargeObjects, with_data: bool) -> SqlResult<SystemTable> {
+    let (mut rows, mut bytes) = (Vec::new(), 0);
+    let listing = objects.each_page(|oid, page, data| {
+        bytes += ROW_BYTES + if with_data { data.len() } else { 0 };
+        if bytes > MAX_PAGE_TABLE_BYTES {
+            return Err(SqlError::new(
+                SqlState::PROGRAM_LIMIT_EXCEEDED,
+                "pg_largeobject is too large to be read as a table",
+            )
+            .with_hint("Use lo_get or loread."));
+        }
+        let data = if with_data { Value::Bytea(data.to_vec()) } else { Value::Null };
+        rows.push(vec![Value::Oid(oid), Value::Int4(page.cast_signed()), data]);
+        Ok(())
+    });
+    listing.await?;
+    let mut table = SystemTable::of(PG_CATALOG, "pg_largeobject");
+    table.extend(rows);
+    Ok(table)
+}
+
+/// Returns a copy of `pg_description` with the comments on large objects, or `None` if there are none.
+pub async fn with_comments(descriptions: &SystemTable, objects: &LargeObjects) -> SqlResult<Option<SystemTable>> {
+    let row = |(oid, text)| vec![Value::Oid(oid), Value::Oid(PG_LARGEOBJECT), Value::Int4(0), Value::Text(text)];
+    let rows = Vec::from_iter(objects.comments().await?.into_iter().map(row));
+    Ok(extended(descriptions, rows))
+}
+
+/// Returns a copy of `pg_shdepend` with the owners and grantees of large objects, or `None` if there are none.
+pub async fn with_roles(
+    uses: &SystemTable,
+    objects: &LargeObjects,
+    snapshot: &CatalogSnapshot,
+) -> SqlResult<Option<SystemTable>> {
+    let roles = Vec::from_iter(snapshot.roles().iter().map(|role| role.oid).filter(|role| *role > LAST_SYSTEM_OID));
+    let mut rows = Vec::new();
+    for (oid, own) in objects.list(|own| roles.iter().any(|role| own.mentions(*role))).await? {
+        rows.extend(roles.iter().filter(|role| own.mentions(**role)).map(|role| {
+            let [database, class, object, roles, user] =
+                [snapshot.own_database().oid, PG_LARGEOBJECT, oid, PG_AUTHID, *role].map(Value::Oid);
+            let kind = Value::Char(if *role == own.owner { b'o' } else { b'a' });
+            vec![database, class, object, Value::Int4(0), roles, user, kind]
+        }));
+    }
+    Ok(extended(uses, rows))
+}
+
+fn extended(table: &SystemTable, rows: Vec<Vec<Value>>) -> Option<SystemTable> {
+    (!rows.is_empty()).then(|| {
+        let mut table = table.clone();
+        table.extend(rows);
+        table
+    })
+}

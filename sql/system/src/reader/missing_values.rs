@@ -1,0 +1,33 @@
+//! `pg_attribute.attmissingval`: the value of a column in the rows that were stored before the column was added.
+
+use std::sync::Arc;
+
+use catalog::{CatalogSnapshot, error::SqlResult, oids, system_table::SystemTable, types::values};
+use pg::Value;
+use table::codec::table::value_of;
+
+/// Returns `pg_attribute` with `attmissingval` filled in, as a session with the settings `facts` shows it.
+pub(super) fn fill(
+    mut pg_attribute: Arc<SystemTable>,
+    snapshot: &CatalogSnapshot,
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<Arc<SystemTable>> {
+    let [number, target] =
+        ["attnum", "attmissingval"].map(|name| pg_attribute.place(name).expect("a column of pg_attribute"));
+    let mut found = Vec::new();
+    for table in snapshot.tables().filter(|table| table.shows_missing_values()) {
+        for at in pg_attribute.find("attrelid", &Value::Oid(oids::of(table.id))).unwrap_or_default() {
+            let id = pg_attribute.rows()[at][number].as_i64();
+            let column = table.columns.iter().find(|own| id == Some(own.id.into()) && table.shows_missing_value(own));
+            let Some((of, stored)) = column.and_then(|own| Some((own.column_type, own.missing.as_ref()?))) else {
+                continue;
+            };
+            let value = values::value(&value_of(stored, of)?, of)?;
+            found.push((at, pg::aggregate::value_list(of.pg_type.oid(), vec![value], facts)?));
+        }
+    }
+    for (at, value) in found {
+        Arc::make_mut(&mut pg_attribute).rows_mut()[at][target] = value;
+    }
+    Ok(pg_attribute)
+}

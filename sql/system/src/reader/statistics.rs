@@ -1,0 +1,215 @@
+//! Builds `pg_statistic`, `pg_stats` and the size estimates in `pg_class` from the results of ANALYZE (PostgreSQL
+//! manual, 53.51 and 54.27).
+
+use std::collections::BTreeMap;
+
+use catalog::{
+    CatalogSnapshot, Table, error::SqlResult, indexes, name::PG_CATALOG, oids, role::acl, system_table::SystemTable,
+    types::PgType,
+};
+use pg::{Array, SessionSnapshot, Value};
+use table::statistics::{self, column::ColumnRecord, distribution::Distribution, elements::element_type};
+
+use super::PAGE_BYTES;
+
+/// Returns `pg_class` with `reltuples` and `relpages` filled in for the tables that ANALYZE has sampled.
+pub async fn with_sizes(
+    pg_class: &SystemTable,
+    snapshot: &CatalogSnapshot,
+    client: &kv::Client,
+) -> SqlResult<SystemTable> {
+    let (summaries, mut sized) = (statistics::summaries(client).await?, pg_class.clone());
+    let partitioned_rows = statistics::partitioned::row_counts(client).await?;
+    let size = |table: &Table| {
+        if table.family.partitioned_by.is_some() {
+            return Some((oids::of(table.id), (*partitioned_rows.get(&table.id)?, -1)));
+        }
+        let own = summaries.get(&table.storage_id)?;
+        let pages = i32::try_from(own.bytes.div_ceil(PAGE_BYTES)).unwrap_or(i32::MAX);
+        Some((oids::of(table.id), (own.rows, pages)))
+    };
+    let by_oid = BTreeMap::from_iter(snapshot.tables().filter_map(size));
+    let [oid, tuples, pages] =
+        ["oid", "reltuples", "relpages"].map(|name| sized.place(name).expect("a column of pg_class"));
+    for row in sized.rows_mut() {
+        if let Value::Oid(oid) = row[oid]
+            && let Some((row_count, page_count)) = by_oid.get(&oid)
+        {
+            row[tuples] = Value::Float4(*row_count as f32);
+            row[pages] = Value::Int4(*page_count);
+        }
+    }
+    Ok(sized)
+}
+
+/// Returns a one-dimensional array, or NULL if there are no values.
+pub(super) fn list(values: impl Iterator<Item = Value>) -> Value {
+    let values = Vec::from_iter(values.map(Some));
+    if values.is_empty() { Value::Null } else { Value::Array(Box::new(Array::one(values))) }
+}
+
+/// The distribution of a column or an expression, as the system tables show it.
+pub(super) struct ShownDistribution {
+    /// `null_frac`, `avg_width` and `n_distinct`.
+    figures: [Value; 3],
+    common: Value,
+    frequencies: Value,
+    bounds: Value,
+    correlation: Option<f32>,
+    /// `most_common_elems`, `most_common_elem_freqs` and `elem_count_histogram`.
+    elements: [Value; 3],
+    /// The oids of the type and the collation of the values.
+    of: (u32, u32),
+}
+
+/// Decodes values of the type `of` from its binary format.
+fn decode(listed: &[Vec<u8>], of: u32, facts: &SessionSnapshot) -> pg::Result<Vec<Value>> {
+    listed.iter().map(|bytes| pg::io::receive(of, -1, bytes, facts)).collect()
+}
+
+impl ShownDistribution {
+    /// `rows` is the table's number of rows, and `value` returns the value that `distribution` names by a number.
+    pub fn new(
+        distribution: &Distribution,
+        rows: f64,
+        of: (u32, u32),
+        value: &dyn Fn(u32) -> Value,
+        facts: &SessionSnapshot,
+    ) -> SqlResult<Self> {
+        let listed = |numbers: &[u32]| {
+            pg::aggregate::value_list(of.0, numbers.iter().map(|number| value(*number)).collect(), facts)
+        };
+        let floats = |numbers: &[f32]| list(numbers.iter().copied().map(Value::Float4));
+        let elements = match (&distribution.elements, element_type(of.0)) {
+            (Some(own), Some(element)) => [
+                pg::aggregate::value_list(element, decode(&own.values, element, facts)?, facts)?,
+                floats(&own.frequencies),
+                floats(&own.count_histogram),
+            ],
+            _ => [Value::Null, Value::Null, Value::Null],
+        };
+        // As in PostgreSQL, if over 10% of the values are distinct, show that fraction negated instead of a count.
+        let share = distribution.distinct / rows;
+        let distinct = if share > 0.1 { -share } else { distribution.distinct };
+        let (null_share, width) = (distribution.null_share as f32, distribution.width as i32);
+        Ok(ShownDistribution {
+            figures: [Value::Float4(null_share), Value::Int4(width), Value::Float4(distinct as f32)],
+            common: listed(&distribution.common)?,
+            frequencies: floats(&distribution.frequencies),
+            bounds: listed(&distribution.bounds)?,
+            correlation: distribution.correlation,
+            elements,
+            of,
+        })
+    }
+
+    /// Returns the columns of `pg_stats` from `null_frac` on.
+    pub fn view_columns(self) -> impl Iterator<Item = Value> {
+        let correlation = self.correlation.map_or(Value::Null, Value::Float4);
+        self.figures.into_iter().chain([self.common, self.frequencies, self.bounds, correlation]).chain(self.elements)
+    }
+
+    /// Returns the row of `pg_statistic` for the column `number` of a relation.
+    pub fn catalog_row(self, relation: u32, number: i16, inherited: bool) -> Vec<Value> {
+        const SLOTS: usize = 5;
+        let (equal, less) = pg::statistics::comparison_operators(self.of.0);
+        let correlation = list(self.correlation.into_iter().map(Value::Float4));
+        let element = element_type(self.of.0);
+        let equal_elements = element.map_or(0, |of| pg::statistics::comparison_operators(of).0);
+        let [elements, element_frequencies, count_histogram] = self.elements;
+        let slots = [
+            (1, equal, self.frequencies, self.common),
+            (2, less, Value::Null, self.bounds),
+            (3, less, correlation, Value::Null),
+            (4, equal_elements, element_frequencies, elements),
+            (5, equal_elements, count_histogram, Value::Null),
+        ];
+        let filled = slots.into_iter().filter(|(_, _, numbers, values)| !(numbers.is_null() && values.is_null()));
+        // A `tsvector` has no collation, but its lexemes are texts.
+        let has_lexemes = self.of.1 == 0 && element == Some(pg::oid::TEXT);
+        let collation = if has_lexemes { oids::collation_of(PgType::Text) } else { self.of.1 };
+        let mut slots = Vec::from_iter(filled.map(|(kind, operator, numbers, values)| {
+            [Value::Int2(kind), Value::Oid(operator), Value::Oid(collation), numbers, values]
+        }));
+        slots.resize(SLOTS, [Value::Int2(0), Value::Oid(0), Value::Oid(0), Value::Null, Value::Null]);
+        let mut row = vec![Value::Oid(relation), Value::Int2(number), Value::Bool(inherited)];
+        row.extend(self.figures);
+        for field in 0..slots[0].len() {
+            row.extend(slots.iter().map(|slot| slot[field].clone()));
+        }
+        row
+    }
+}
+
+/// The statistics of one column of a table or an index.
+struct ColumnStatistics {
+    /// The oid and the name of the table or index.
+    relation: (u32, String),
+    /// The column's `attnum` and name.
+    column: (i16, String),
+    inherited: bool,
+    /// The positions of the table's columns that the values tell about.
+    reads: Vec<usize>,
+    distribution: ShownDistribution,
+}
+
+impl ColumnStatistics {
+    /// Returns `None` if the record's column or index no longer exists, or if its values no longer fit their type.
+    fn new(table: &Table, record: &ColumnRecord, facts: &SessionSnapshot) -> Option<Self> {
+        let (relation, name, reads, collation) = if record.index == 0 {
+            let (at, column) = table.visible().find(|(_, column)| column.id == record.number)?;
+            ((oids::of(table.id), table.name.clone()), column.name.clone(), vec![at], table.collation_of(column))
+        } else {
+            let index = indexes::of(table).find(|index| index.oid == record.index)?;
+            let at = (record.number as usize).checked_sub(1)?;
+            let name = (*index.attribute_names(table).get(at)?).to_owned();
+            let collation = oids::collation_of(index.columns.get(at)?.column_type.pg_type);
+            ((index.oid, index.name.to_string()), name, Vec::from_iter(table.visible().map(|(at, _)| at)), collation)
+        };
+        let values = decode(&record.distribution.values, record.type_oid, facts).ok()?;
+        let value = |number: u32| values.get(number as usize).cloned().unwrap_or(Value::Null);
+        let of = (record.type_oid, collation);
+        let distribution = ShownDistribution::new(&record.distribution, record.rows, of, &value, facts).ok()?;
+        let column = (record.number as i16, name);
+        Some(ColumnStatistics { relation, column, inherited: record.inherited, reads, distribution })
+    }
+}
+
+/// Returns the statistics of the columns of a table and of its indexes' expressions.
+async fn of_table(table: &Table, facts: &SessionSnapshot, client: &kv::Client) -> SqlResult<Vec<ColumnStatistics>> {
+    let records = statistics::column::read(client, table).await?;
+    Ok(records.iter().filter_map(|record| ColumnStatistics::new(table, record, facts)).collect())
+}
+
+/// Builds `pg_statistic`, which only superusers may read.
+pub async fn pg_statistic(
+    snapshot: &CatalogSnapshot,
+    facts: &SessionSnapshot,
+    client: &kv::Client,
+) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_statistic");
+    for table in Vec::from_iter(snapshot.tables()) {
+        let row = |own: ColumnStatistics| own.distribution.catalog_row(own.relation.0, own.column.0, own.inherited);
+        rows.extend(of_table(table, facts, client).await?.into_iter().map(row).collect());
+    }
+    Ok(rows)
+}
+
+/// Builds `pg_stats`. It omits columns that the user may not read, and tables whose row security applies to the user.
+pub async fn pg_stats(
+    snapshot: &CatalogSnapshot,
+    facts: &SessionSnapshot,
+    client: &kv::Client,
+) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_stats");
+    for table in Vec::from_iter(snapshot.tables().filter(|table| !snapshot.has_row_security(table, snapshot.user()))) {
+        let mut columns = of_table(table, facts, client).await?;
+        columns.retain(|own| snapshot.check_columns(table, &own.reads, acl::SELECT).is_ok());
+        let row = |own: ColumnStatistics| {
+            let names = [table.schema.clone(), own.relation.1, own.column.1].map(Value::Text);
+            Vec::from_iter(names.into_iter().chain([Value::Bool(own.inherited)]).chain(own.distribution.view_columns()))
+        };
+        rows.extend(columns.into_iter().map(row).collect());
+    }
+    Ok(rows)
+}

@@ -1,0 +1,166 @@
+//! Builds `pg_statistic_ext_data`, `pg_stats_ext` and `pg_stats_ext_exprs` from the data that ANALYZE has stored for
+//! the objects of CREATE STATISTICS (PostgreSQL manual, 53.53, 54.28 and 54.29).
+
+use catalog::{
+    CatalogSnapshot, Object, Table, access::Securable, analyzer_catalog, error::SqlResult, name::PG_CATALOG, oids,
+    system_table::SystemTable,
+};
+use pg::{
+    Array, ArrayDim, ObjectKind, SessionSnapshot, StatisticsDefinition, Value,
+    statistics::{McvItem, mcv_list, numbers_by_columns},
+};
+use table::statistics::{
+    self,
+    multivariate::Combination,
+    object::{Definition, ObjectStatistics},
+};
+
+use super::statistics::{ShownDistribution, list};
+
+/// The system table that only superusers may read. The two views show a table's data to its owner.
+const DATA: &str = "pg_statistic_ext_data";
+/// The system relations that this module builds.
+pub const NAMES: [&str; 3] = [DATA, "pg_stats_ext", "pg_stats_ext_exprs"];
+
+/// The data of one statistics object, about a table with or without its descendants.
+struct ShownObject<'a> {
+    object: &'a Object,
+    table: &'a Table,
+    definition: &'a Definition,
+    statistics: ObjectStatistics,
+    inherited: bool,
+    /// The settings, such as the time zone, under which values are shown.
+    facts: &'a SessionSnapshot,
+}
+
+/// Builds the relation `name`, which is one of [`NAMES`].
+pub async fn rows(
+    name: &str,
+    snapshot: &CatalogSnapshot,
+    facts: &SessionSnapshot,
+    client: &kv::Client,
+) -> SqlResult<SystemTable> {
+    let may_see = |table: &Table| {
+        name == DATA
+            || (snapshot.check_owner(&Securable::table(table)).is_ok()
+                && !snapshot.has_row_security(table, snapshot.user()))
+    };
+    let mut objects = Vec::new();
+    for object in snapshot.of_kind(ObjectKind::Statistics) {
+        let table = object.tables.first().and_then(|id| snapshot.by_id(*id));
+        objects.extend(table.filter(|table| may_see(table)).map(|table| (object, table)));
+    }
+    let ids = Vec::from_iter(objects.iter().map(|(object, _)| object.id));
+    let records = statistics::read_objects(client, &ids).await?;
+    let path = Vec::from_iter(snapshot.searched().schemas().map(str::to_owned));
+    let mut rows = SystemTable::of(PG_CATALOG, name);
+    for ((object, table), record) in objects.into_iter().zip(records) {
+        let Some(record) = record else { continue };
+        let said = analyzer_catalog::about(object.id, snapshot)?.statistics_definition(object.id, &path)?;
+        let Ok(definition) = Definition::compile(object, table, snapshot) else { continue };
+        for inherited in [false, true] {
+            let Some(statistics) = definition.decode(&record, inherited) else { continue };
+            let shown = ShownObject { object, table, definition: &definition, statistics, inherited, facts };
+            rows.extend(match name {
+                DATA => vec![shown.data_row()?],
+                "pg_stats_ext" => vec![shown.view_row(&said, snapshot)?],
+                _ => shown.expression_rows(&said, snapshot)?,
+            });
+        }
+    }
+    Ok(rows)
+}
+
+impl ShownObject<'_> {
+    /// Lists keys as PostgreSQL does: a column by its `attnum`, and the expressions as -1, -2 and so on.
+    fn numbers(&self, keys: &[u32]) -> String {
+        let columns = &self.definition.columns;
+        let number = |key: &u32| match columns.get(*key as usize) {
+            Some(at) => self.table.columns[*at].id.to_string(),
+            None => format!("-{}", *key as usize - columns.len() + 1),
+        };
+        Vec::from_iter(keys.iter().map(number)).join(", ")
+    }
+
+    /// Returns the values of the types `pg_ndistinct` and `pg_dependencies`.
+    fn counts_and_dependencies(&self) -> [Value; 2] {
+        let data = &self.statistics.data;
+        let counts = data.distinct.iter().map(|own| (self.numbers(&own.keys), format!("{:.0}", own.count)));
+        let dependencies = data.dependencies.iter().map(|own| {
+            let key = format!("{} => {}", self.numbers(&own.determinant), self.numbers(&[own.dependent]));
+            (key, format!("{:.6}", own.degree))
+        });
+        [numbers_by_columns(counts), numbers_by_columns(dependencies)]
+    }
+
+    fn items(&self) -> SqlResult<Vec<McvItem>> {
+        let item = |own: &Combination| -> SqlResult<McvItem> {
+            let values = self.definition.keys.iter().zip(&own.values).enumerate().map(|(at, (key, number))| {
+                pg::io::output(key.gives().pg_type.oid(), self.statistics.value(at, *number), self.facts)
+            });
+            let values = values.collect::<pg::Result<Vec<_>>>()?;
+            Ok(McvItem { values, frequency: own.frequency, base_frequency: own.base_frequency })
+        };
+        self.statistics.data.common.iter().map(item).collect()
+    }
+
+    /// Returns the distribution of each key that is an expression.
+    fn expressions(&self) -> SqlResult<Vec<ShownDistribution>> {
+        let (data, mut all) = (&self.statistics.data, Vec::new());
+        for (at, key) in self.definition.keys.iter().enumerate().skip(self.definition.columns.len()) {
+            let (of, value) = (key.gives().pg_type, |number: u32| self.statistics.value(at, number).clone());
+            let of = (of.oid(), oids::collation_of(of));
+            all.push(ShownDistribution::new(&data.keys[at], data.rows as f64, of, &value, self.facts)?);
+        }
+        Ok(all)
+    }
+
+    fn data_row(&self) -> SqlResult<Vec<Value>> {
+        let ([counts, dependencies], items) = (self.counts_and_dependencies(), self.items()?);
+        let types = Vec::from_iter(SystemTable::of(PG_CATALOG, "pg_statistic").columns().iter().map(|(_, of)| *of));
+        let expressions = self.expressions()?.into_iter().map(|own| own.catalog_row(0, 0, false));
+        Ok(vec![
+            Value::Oid(pg::oids::oid_of_relation(self.object.id)),
+            Value::Bool(self.inherited),
+            counts,
+            dependencies,
+            if items.is_empty() { Value::Null } else { mcv_list(&items) },
+            list(expressions.map(|fields| pg::statistics::row(types.clone(), fields))),
+        ])
+    }
+
+    /// Returns the first columns of both views: the names of the table, the object and its owner.
+    fn names(&self, snapshot: &CatalogSnapshot) -> Vec<Value> {
+        let (table, object) = (self.table, self.object);
+        let owner = Securable::object(object).map(|own| snapshot.roles().name_of(snapshot.protection(&own).owner));
+        let names = [&table.schema, &table.name, &object.schema, &object.name].map(|name| Value::Text(name.clone()));
+        names.into_iter().chain([owner.map_or(Value::Null, Value::Text)]).collect()
+    }
+
+    fn view_row(&self, said: &StatisticsDefinition, snapshot: &CatalogSnapshot) -> SqlResult<Vec<Value>> {
+        let (mut row, items) = (self.names(snapshot), self.items()?);
+        let matrix = |cell: fn(&Option<String>) -> Option<Value>| {
+            let dims = [items.len(), self.definition.keys.len()].map(|len| ArrayDim { len: len as i32, lower: 1 });
+            let values = Vec::from_iter(items.iter().flat_map(|item| &item.values).map(cell));
+            if values.is_empty() { Value::Null } else { Value::Array(Box::new(Array { dims: dims.into(), values })) }
+        };
+        row.extend([&said.columns, &said.expressions].map(|texts| list(texts.iter().cloned().map(Value::Text))));
+        row.extend([list(said.kinds.iter().copied().map(Value::Char)), Value::Bool(self.inherited)]);
+        row.extend(self.counts_and_dependencies());
+        row.extend([
+            matrix(|value| value.clone().map(Value::Text)),
+            matrix(|value| Some(Value::Bool(value.is_none()))),
+            list(items.iter().map(|item| Value::Float8(item.frequency))),
+            list(items.iter().map(|item| Value::Float8(item.base_frequency))),
+        ]);
+        Ok(row)
+    }
+
+    fn expression_rows(&self, said: &StatisticsDefinition, snapshot: &CatalogSnapshot) -> SqlResult<pg::Rows> {
+        let row = |(text, distribution): (&String, ShownDistribution)| {
+            let own = [Value::Text(text.clone()), Value::Bool(self.inherited)];
+            Vec::from_iter(self.names(snapshot).into_iter().chain(own).chain(distribution.view_columns()))
+        };
+        Ok(said.expressions.iter().zip(self.expressions()?).map(row).collect())
+    }
+}

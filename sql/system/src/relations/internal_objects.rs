@@ -1,0 +1,68 @@
+//! The dependencies and descriptions of internal triggers and TOAST tables. These exist only in the system tables, so
+//! DROP need not know them. Pure logic, without I/O.
+
+use catalog::{Address, CatalogSnapshot, name::PG_CATALOG, toast::ToastTable};
+use pg::{
+    Dependency, DependencyKind,
+    dependencies::{PG_CLASS, PG_CONSTRAINT},
+};
+
+use super::internal_triggers;
+
+/// The oid of `pg_trigger`.
+const TRIGGERS: u32 = 2620;
+
+/// Returns the rows of `pg_depend` for the internal objects of all tables.
+pub(crate) fn dependencies(catalog: &CatalogSnapshot) -> Vec<Dependency> {
+    let mut rows = Vec::new();
+    let mut add = |dependent, kind, referenced| rows.push(Dependency { dependent, referenced, kind });
+    for table in catalog.tables() {
+        for trigger in internal_triggers::of(catalog, table) {
+            let constraint = Address::new(PG_CONSTRAINT, trigger.constraint);
+            add(Address::new(TRIGGERS, trigger.oid), DependencyKind::Internal, constraint);
+        }
+        let Some(toast) = ToastTable::of(table) else { continue };
+        let own = Address::relation(toast.oid);
+        add(own, DependencyKind::Internal, table.address());
+        for column in [1, 2] {
+            add(Address::relation(toast.index()), DependencyKind::Auto, Address { column, ..own });
+        }
+    }
+    rows
+}
+
+/// Describes a system table or view, or one of its columns. Returns `None` for any other address.
+fn system_relation(catalog: &CatalogSnapshot, address: Address) -> Option<String> {
+    let known = pg::relations::all().iter().find(|known| (PG_CLASS, known.oid) == (address.class, address.oid))?;
+    let is_visible = catalog.schema_of_relation(None, known.name).unwrap_or(PG_CATALOG) == known.schema;
+    let qualifier = if is_visible { String::new() } else { format!("{}.", known.schema) };
+    let whole = format!("{} {qualifier}{}", if known.is_view { "view" } else { "table" }, known.name);
+    match address.column.checked_sub(1) {
+        None => Some(whole),
+        Some(at) => known.columns.get(at as usize).map(|(name, _)| format!("column {name} of {whole}")),
+    }
+}
+
+/// Describes an internal object or a system relation as `pg_describe_object` does. Returns `None` for any other
+/// address.
+pub(crate) fn description(catalog: &CatalogSnapshot, address: Address) -> Option<String> {
+    if address.class == TRIGGERS {
+        let trigger = internal_triggers::with_oid(catalog, address.oid)?;
+        return Some(format!("trigger {} on {}", trigger.name(), catalog.described(trigger.table.address())));
+    }
+    if let Some(text) = system_relation(catalog, address) {
+        return Some(text);
+    }
+    let toast = ToastTable::with_oid(catalog, address.oid).filter(|_| address.class == PG_CLASS)?;
+    let ([(_, table), (_, index)], schema) = (toast.relations(), toast.schema());
+    let whole = match address.oid == toast.oid {
+        true => format!("toast table {schema}.{table}"),
+        false => format!("index {schema}.{index}"),
+    };
+    match address.column.checked_sub(1) {
+        None => Some(whole),
+        Some(at) => {
+            super::pg_attribute::TOAST_COLUMNS.get(at as usize).map(|(name, _)| format!("column {name} of {whole}"))
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! The rows of `pg_attrdef`: the defaults and generation expressions of columns.
+
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, TableDescriptor, analyzer_catalog,
+    error::SqlResult,
+    name::{PG_CATALOG, quoted},
+    oids,
+    system_table::{SystemTable, int2, oid, text},
+};
+
+use crate::{functions::FORMS, objects::user_objects};
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_attrdef");
+    for table in snapshot.tables() {
+        let said = |column: &ColumnDescriptor| column.default.clone().or_else(|| column.generated.clone());
+        let shown = match table
+            .visible()
+            .filter(|(_, column)| column.sequence.is_none())
+            .filter_map(|(_, column)| said(column))
+            .all(|said| is_shown_so(&said) && table.family.callable.is_empty())
+        {
+            true => Vec::new(),
+            false => shown_defaults(snapshot, table),
+        };
+        for (place, (_, column)) in (1..).zip(table.visible()) {
+            let Some(said) = said(column) else { continue };
+            let shown = shown.iter().find(|(known, _)| *known == place);
+            let sequence = column.sequence.and_then(|id| snapshot.sequence(id));
+            let default = match (sequence, shown) {
+                (Some(sequence), _) => {
+                    let (schema, name) = (quoted(&sequence.schema), quoted(&sequence.name));
+                    format!("nextval('{schema}.{name}'::regclass)")
+                }
+                (_, Some((_, shown))) => format!("{}{FORMS}{}", shown.plain, shown.pretty),
+                _ => snapshot.without_aliases(&said),
+            };
+            rows.push(&[
+                ("oid", oid(oids::default(table, column.id))),
+                ("adrelid", oid(oids::of(table.id))),
+                ("adnum", int2(column.id as i16)),
+                ("adbin", text(default)),
+            ]);
+        }
+    }
+    for view in user_objects::views(snapshot)? {
+        for (number, shown) in view.defaults {
+            rows.push(&[
+                ("oid", oid(oids::default_of_view(view.object.id, number))),
+                ("adrelid", oid(oids::view(view.object.id))),
+                ("adnum", int2(number)),
+                ("adbin", text(format!("{}{FORMS}{}", shown.plain, shown.pretty))),
+            ]);
+        }
+    }
+    Ok(rows)
+}
+
+/// Returns true if a default expression needs no deparsing, because PostgreSQL would show the same text. That is so for
+/// an integer, a boolean, and a call without arguments.
+fn is_shown_so(said: &str) -> bool {
+    let is_word = |word: &str| word.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
+    said.bytes().all(|byte| byte.is_ascii_digit())
+        || said.strip_suffix("()").is_some_and(is_word)
+        || matches!(said, "true" | "false")
+}
+
+fn shown_defaults(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Vec<(i16, pg::ShownExpression)> {
+    let schemas = snapshot.searched().lookup_order();
+    let shown = analyzer_catalog::of_table(table, snapshot)
+        .and_then(|names| Ok(names.shown_defaults(oids::of(table.id), &schemas)?));
+    shown.unwrap_or_else(|error| {
+        tracing::error!(table = table.name, %error, "the defaults could not be shown as PostgreSQL does");
+        Vec::new()
+    })
+}

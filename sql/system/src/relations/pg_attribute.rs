@@ -1,0 +1,216 @@
+//! `pg_attribute`: the columns of all relations. The crate `session` adds `attmissingval`, which is stored as a row.
+
+use std::sync::LazyLock;
+
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, Identity, TableDescriptor,
+    descriptor::annotation::AnnotationKind,
+    error::SqlResult,
+    indexes,
+    name::PG_CATALOG,
+    oids,
+    system_table::{SystemTable, int2, int4, oid, text, truth},
+    toast::ToastTable,
+    types::PgType,
+};
+use pg::Value;
+
+use crate::objects::user_objects;
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_attribute");
+    for table in snapshot.tables() {
+        let mut next = 1;
+        for (_, column) in table.visible() {
+            (next..column.id).for_each(|number| push_dropped(&mut rows, oids::of(table.id), number));
+            push_column(&mut rows, snapshot, table, column);
+            next = column.id + 1;
+        }
+        (next..table.next_column_id).for_each(|number| push_dropped(&mut rows, oids::of(table.id), number));
+        push_all(&mut rows, oids::of(table.id), &SYSTEM_COLUMNS);
+        indexes::of(table).for_each(|index| push_index(&mut rows, table, &index));
+        ToastTable::of(table).into_iter().for_each(|toast| push_toast(&mut rows, toast));
+    }
+    for sequence in snapshot.sequences() {
+        push_all(&mut rows, oids::of(sequence.id), &OF_SEQUENCE);
+        push_all(&mut rows, oids::of(sequence.id), &SYSTEM_COLUMNS);
+    }
+    for view in user_objects::views(snapshot)? {
+        let relation = oids::view(view.object.id);
+        for (at, column) in view.columns.iter().enumerate() {
+            push_attribute(&mut rows, relation, column.id, column);
+            if let Some(Some(collation)) = view.collations.get(at) {
+                rows.amend(&[("attcollation", oid(*collation))]);
+            }
+            rows.amend(&[("atthasdef", truth(view.defaults.iter().any(|(number, _)| *number == column.id as i16)))]);
+        }
+    }
+    rows.extend(user_objects::of_types(snapshot, &rows, "pg_attribute")?);
+    rows.extend(SYSTEM.clone());
+    Ok(rows)
+}
+
+fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, column: &ColumnDescriptor) {
+    push_attribute(rows, oids::of(table.id), column.id, column);
+    let parents = snapshot.parents_with_column(table, &column.name);
+    let is_local = parents == 0 || table.annotation(AnnotationKind::LocalColumn, column.id).is_some();
+    rows.amend(&[("attinhcount", int4(parents as i32)), ("attislocal", truth(is_local))]);
+    if let Some(options) = table.annotation(AnnotationKind::ColumnParameters, column.id) {
+        rows.amend(&[("attoptions", text(format!("{{{options}}}")))]);
+    }
+    if table.shows_missing_value(column) {
+        rows.amend(&[("atthasmissing", truth(true))]);
+    }
+    for (topic, name) in [
+        (AnnotationKind::Statistics, "attstattarget"),
+        (AnnotationKind::Storage, "attstorage"),
+        (AnnotationKind::Compression, "attcompression"),
+        (AnnotationKind::Collation, "attcollation"),
+    ] {
+        table.annotation(topic, column.id).into_iter().for_each(|said| rows.amend(&[(name, text(said))]));
+    }
+}
+
+fn push_index(rows: &mut SystemTable, table: &TableDescriptor, index: &indexes::Index<'_>) {
+    for ((number, column), name) in (1u32..).zip(&index.columns).zip(index.attribute_names(table)) {
+        push_attribute(rows, index.oid, number, &ColumnDescriptor::new(number, name, column.column_type));
+        rows.amend(&[("attstattarget", int4(table.index_statistics_target(index.oid, number as usize - 1)))]);
+    }
+}
+
+/// The names and types of a TOAST table's columns. Its index has the first two.
+pub(crate) const TOAST_COLUMNS: [(&str, u32); 3] =
+    [("chunk_id", pg::oid::OID), ("chunk_seq", pg::oid::INT4), ("chunk_data", pg::oid::BYTEA)];
+
+/// The rows of the system columns, which every table and sequence has.
+static SYSTEM_COLUMNS: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
+    use pg::oid::{CID, OID, TID, XID};
+    let columns = [("ctid", TID), ("xmin", XID), ("cmin", CID), ("xmax", XID), ("cmax", CID), ("tableoid", OID)];
+    models(&columns, -1, &[("attnotnull", truth(true)), ("attstattarget", int4(0))])
+});
+
+static OF_SEQUENCE: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
+    let columns = [("last_value", pg::oid::INT8), ("log_cnt", pg::oid::INT8), ("is_called", pg::oid::BOOL)];
+    models(&columns, 1, &[("attnotnull", truth(true))])
+});
+
+static OF_TOAST: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| models(&TOAST_COLUMNS, 1, &[("attstorage", text("p"))]));
+
+/// Returns the rows of columns that many relations have, without `attrelid`. `step` is the first `attnum`, and the
+/// difference to the next. Each row gets the values in `common`.
+fn models(columns: &[(&str, u32)], step: i16, common: &[(&str, catalog::types::Datum)]) -> Vec<Vec<Value>> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_attribute");
+    for (number, (name, type_oid)) in (1i16..).zip(columns) {
+        let column_type = PgType::from_oid(*type_oid).unwrap_or(PgType::Unknown).plain();
+        push_attribute(&mut rows, 0, 0, &ColumnDescriptor::new(0, *name, column_type));
+        rows.amend(&[("attnum", int2(number * step))]);
+        rows.amend(common);
+    }
+    rows.into_rows()
+}
+
+fn push_all(rows: &mut SystemTable, relation: u32, models: &[Vec<Value>]) {
+    models.iter().for_each(|model| rows.push_like(model, &[("attrelid", oid(relation))]));
+}
+
+fn push_toast(rows: &mut SystemTable, toast: ToastTable<'_>) {
+    push_all(rows, toast.oid, &OF_TOAST);
+    push_all(rows, toast.oid, &SYSTEM_COLUMNS);
+    push_all(rows, toast.index(), &OF_TOAST[..2]);
+}
+
+fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &ColumnDescriptor) {
+    let row = column.column_type.pg_type.row();
+    let known = pg::types::row(row.oid);
+    let letter = |of: fn(&pg::types::TypeRow) -> u8| text(known.map_or('i', |known| char::from(of(known))).to_string());
+    rows.push(&[
+        ("attrelid", oid(relation)),
+        ("attname", text(&column.name)),
+        ("atttypid", oid(row.oid)),
+        ("attstattarget", int4(-1)),
+        ("attlen", int2(row.len)),
+        ("attnum", int2(number as i16)),
+        // FlareDB does not store an array column's declared number of dimensions, so report 1.
+        ("attndims", int4((row.category == 'A').into())),
+        ("attcacheoff", int4(-1)),
+        ("atttypmod", int4(column.column_type.type_mod)),
+        ("attbyval", truth(known.is_some_and(|known| known.by_val))),
+        ("attalign", letter(|known| known.align)),
+        ("attstorage", letter(|known| known.storage)),
+        ("attcompression", text("")),
+        ("attnotnull", truth(!column.nullable)),
+        ("atthasdef", truth(column.default.is_some() || column.generated.is_some())),
+        ("atthasmissing", truth(false)),
+        ("attidentity", text(identity(column))),
+        ("attgenerated", text(if column.generated.is_some() { "s" } else { "" })),
+        ("attisdropped", truth(false)),
+        ("attislocal", truth(true)),
+        ("attinhcount", int4(0)),
+        ("attcollation", oid(oids::collation_of(row.pg_type))),
+    ]);
+}
+
+/// Adds the row for a dropped column, because clients such as pg_dump expect `attnum` values without gaps.
+fn push_dropped(rows: &mut SystemTable, relation: u32, number: u32) {
+    rows.push(&[
+        ("attrelid", oid(relation)),
+        ("attname", text(format!("........pg.dropped.{number}........"))),
+        ("atttypid", oid(0)),
+        ("attstattarget", int4(0)),
+        ("attlen", int2(4)),
+        ("attnum", int2(number as i16)),
+        ("attndims", int4(0)),
+        ("attcacheoff", int4(-1)),
+        ("atttypmod", int4(-1)),
+        ("attbyval", truth(true)),
+        ("attalign", text("i")),
+        ("attstorage", text("p")),
+        ("attcompression", text("")),
+        ("attnotnull", truth(false)),
+        ("atthasdef", truth(false)),
+        ("atthasmissing", truth(false)),
+        ("attidentity", text("")),
+        ("attgenerated", text("")),
+        ("attisdropped", truth(true)),
+        ("attislocal", truth(true)),
+        ("attinhcount", int4(0)),
+        ("attcollation", oid(0)),
+    ]);
+}
+
+fn identity(column: &ColumnDescriptor) -> &'static str {
+    match column.identity {
+        None => "",
+        Some(Identity::Always) => "a",
+        Some(Identity::ByDefault) => "d",
+    }
+}
+
+/// The `pg_attribute` rows for the columns of PostgreSQL's system relations.
+static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_attribute");
+    for relation in pg::relations::all() {
+        for (number, (name, oid)) in (1..).zip(&relation.columns) {
+            let column_type = PgType::from_oid(*oid).unwrap_or(PgType::Unknown).plain();
+            let column = ColumnDescriptor::new(number, (*name).to_owned(), column_type);
+            push_attribute(&mut rows, relation.oid, number, &column);
+            if !relation.is_view && oids::collation_of(column_type.pg_type) != 0 {
+                rows.amend(&[("attcollation", catalog::system_table::oid(pg::collation::C))]);
+            }
+        }
+        if !relation.is_view {
+            push_all(&mut rows, relation.oid, &SYSTEM_COLUMNS);
+        }
+    }
+    for index in super::system_indexes::ALL.iter() {
+        for (number, (name, of)) in (1..).zip(index.columns()) {
+            let column_type = PgType::from_oid(of).unwrap_or(PgType::Unknown).plain();
+            push_attribute(&mut rows, index.oid, number, &ColumnDescriptor::new(number, name, column_type));
+            if oids::collation_of(column_type.pg_type) != 0 {
+                rows.amend(&[("attcollation", oid(pg::collation::C))]);
+            }
+        }
+    }
+    ToastTable::of_system_tables().for_each(|toast| push_toast(&mut rows, toast));
+    rows.into_rows()
+});

@@ -1,0 +1,267 @@
+//! `pg_class`: tables, indexes, sequences, views and composite types.
+
+use std::sync::LazyLock;
+
+use catalog::{
+    CatalogSnapshot, TableDescriptor,
+    dependency::partition_members,
+    descriptor::{
+        TEMPORARY,
+        annotation::{AnnotationKind, WHOLE},
+        relationships::TableRelationships,
+    },
+    error::SqlResult,
+    indexes,
+    name::PG_CATALOG,
+    oids,
+    system_table::{SystemTable, int2, int4, oid, text, truth},
+    toast::ToastTable,
+    types::Datum,
+};
+use pg::Value;
+
+use crate::objects::{pg_type, user_objects};
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_class");
+    snapshot.tables().for_each(|table| push_table(&mut rows, snapshot, table));
+    for sequence in snapshot.sequences() {
+        let namespace = oids::schema_of(snapshot, &sequence.schema);
+        let (oid, name) = (oids::of(sequence.id), &sequence.name);
+        let owner = sequence.owner.and_then(|owner| snapshot.by_id(owner.table));
+        let persistence = match sequence.unlogged {
+            Some(unlogged) => persistence(&sequence.schema, None).or(unlogged.then_some("u")),
+            None => persistence(&sequence.schema, owner.map(|table| &**table)),
+        };
+        // As in PostgreSQL, a sequence has three columns: last_value, log_cnt and is_called.
+        let relation = Relation { oid, name, namespace, kind: "S", columns: 3, ..Relation::default() };
+        push_relation(&mut rows, &Relation { persistence, ..relation });
+    }
+    for user_objects::View { object: view, columns, options, .. } in user_objects::views(snapshot)? {
+        let namespace = oids::schema_of(snapshot, &view.schema);
+        let (oid, name, columns) = (oids::view(view.id), &view.name, columns.len());
+        let persistence = persistence(&view.schema, None);
+        let relation = Relation { oid, name, namespace, kind: "v", columns, ..Relation::default() };
+        let has_triggers = snapshot.users_of(view.id).any(|known| known.kind == pg::ObjectKind::Trigger);
+        push_relation(
+            &mut rows,
+            &Relation {
+                persistence,
+                has_triggers,
+                has_rules: true,
+                options: Some(&*options.join(",")).filter(|all| !all.is_empty()),
+                ..relation
+            },
+        );
+    }
+    rows.extend(user_objects::of_types(snapshot, &rows, "pg_class")?);
+    rows.extend(SYSTEM.clone());
+    Ok(rows)
+}
+
+/// Returns `relpersistence` for a relation in `schema` that is, or belongs to, `table`. `None` means permanent.
+fn persistence(schema: &str, table: Option<&TableDescriptor>) -> Option<&'static str> {
+    let is_unlogged = table.is_some_and(|table| table.annotation(AnnotationKind::Unlogged, WHOLE).is_some());
+    schema.starts_with(TEMPORARY).then_some("t").or(is_unlogged.then_some("u"))
+}
+
+/// The columns of a `pg_class` row that vary between relations.
+#[derive(Default)]
+struct Relation<'a> {
+    oid: u32,
+    name: &'a str,
+    namespace: u32,
+    kind: &'static str,
+    /// The oid of the relation's access method.
+    method: u32,
+    columns: usize,
+    has_index: bool,
+    /// The number of the relation's CHECK constraints.
+    checks: usize,
+    /// The table has triggers, or is on either side of a foreign key, which PostgreSQL implements with triggers.
+    has_triggers: bool,
+    has_rules: bool,
+    row_security: bool,
+    /// `relpersistence`; `None` for a permanent relation.
+    persistence: Option<&'static str>,
+    /// The table's partitioning and inheritance relationships.
+    family: Option<&'a TableRelationships>,
+    /// `reloptions`, each as `name=value`, with commas between.
+    options: Option<&'a str>,
+}
+
+impl Relation<'_> {
+    fn is_table(&self) -> bool {
+        matches!(self.kind, "r" | "p" | "m")
+    }
+}
+
+/// Returns `relhassubclass` of a table. As in PostgreSQL, it outlasts the last child until the next ANALYZE.
+fn has_subclass(family: &TableRelationships) -> bool {
+    !family.children.is_empty() || family.has_annotation(AnnotationKind::FormerChild)
+}
+
+fn push_relation(rows: &mut SystemTable, relation: &Relation<'_>) {
+    let partition = relation.family.and_then(|family| family.partition.as_ref());
+    let has_type = matches!(relation.kind, "r" | "p" | "v" | "m");
+    rows.push(&[
+        ("oid", oid(relation.oid)),
+        ("relname", text(relation.name)),
+        ("relnamespace", oid(relation.namespace)),
+        ("reltype", oid(if has_type { pg::oids::row_type(relation.oid) } else { 0 })),
+        ("reloftype", oid(relation.family.and_then(TableRelationships::of_type).filter(|_| has_type).unwrap_or(0))),
+        ("relowner", oid(oids::OWNER)),
+        ("relam", oid(relation.method)),
+        ("relfilenode", oid(if matches!(relation.kind, "v" | "I") { 0 } else { relation.oid })),
+        ("reltablespace", oid(0)),
+        ("relpages", int4(0)),
+        ("reltuples", Datum::Float4(-1.0)),
+        ("relallvisible", int4(0)),
+        ("reltoastrelid", oid(0)),
+        ("relhasindex", truth(relation.has_index)),
+        ("relisshared", truth(false)),
+        ("relpersistence", text(relation.persistence.unwrap_or("p"))),
+        ("relkind", text(relation.kind)),
+        ("relnatts", int2(relation.columns as i16)),
+        ("relchecks", int2(relation.checks as i16)),
+        ("relhasrules", truth(relation.has_rules)),
+        ("relhastriggers", truth(relation.has_triggers)),
+        ("relhassubclass", truth(relation.family.is_some_and(has_subclass))),
+        ("relrowsecurity", truth(relation.row_security)),
+        ("relforcerowsecurity", truth(false)),
+        ("relispopulated", truth(relation.family.is_none_or(|family| family.materialized != Some(false)))),
+        ("relreplident", text(if relation.is_table() { "d" } else { "n" })),
+        ("relispartition", truth(partition.is_some())),
+        ("relrewrite", oid(0)),
+        ("relfrozenxid", text("0")),
+        ("relminmxid", text("0")),
+        ("reloptions", relation.options.map_or(Datum::Null, |options| text(format!("{{{options}}}")))),
+        (
+            "relpartbound",
+            partition.filter(|_| relation.is_table()).map_or(Datum::Null, |partition| text(&partition.bound)),
+        ),
+    ]);
+}
+
+/// The rows for PostgreSQL's system relations.
+static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_class");
+    for relation in pg::relations::all() {
+        push_relation(
+            &mut rows,
+            &Relation {
+                oid: relation.oid,
+                name: relation.name,
+                namespace: oids::namespace(relation.schema).unwrap_or(0),
+                kind: if relation.is_view { "v" } else { "r" },
+                method: if relation.is_view { 0 } else { oids::HEAP },
+                columns: relation.columns.len(),
+                has_rules: relation.is_view,
+                ..Relation::default()
+            },
+        );
+        let has_index = super::system_indexes::ALL.iter().any(|index| index.table.oid == relation.oid);
+        rows.amend(&[("reltype", oid(pg_type::row_type(relation))), ("relhasindex", truth(has_index))]);
+        if relation.schema == PG_CATALOG {
+            rows.amend(&[("relreplident", text("n"))]);
+        }
+        if let Some(toast) = ToastTable::of_system_tables().find(|toast| toast.owner == relation.oid) {
+            push_toast(&mut rows, toast, None, None);
+        }
+    }
+    for index in super::system_indexes::ALL.iter() {
+        let (oid, name, columns) = (index.oid, index.name, index.columns().count());
+        let namespace = oids::namespace(PG_CATALOG).unwrap_or(0);
+        push_relation(
+            &mut rows,
+            &Relation { oid, name, namespace, kind: "i", method: oids::BTREE, columns, ..Relation::default() },
+        );
+    }
+    rows.into_rows()
+});
+
+fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor) {
+    let (namespace, persistence) = (oids::schema_of(snapshot, &table.schema), persistence(&table.schema, Some(table)));
+    let partitioned = table.family.partitioned_by.is_some();
+    let placement = table.placement_parameters().map(|(name, value)| match value.contains(',') {
+        true => format!("\"{name}={value}\""),
+        false => format!("{name}={value}"),
+    });
+    let options =
+        Vec::from_iter(table.annotations(AnnotationKind::Parameters, WHOLE).map(str::to_owned).chain(placement))
+            .join(",");
+    push_relation(
+        rows,
+        &Relation {
+            oid: oids::of(table.id),
+            name: &table.name,
+            namespace,
+            kind: match table.family.materialized {
+                Some(_) => "m",
+                None if partitioned => "p",
+                None => "r",
+            },
+            method: if partitioned { 0 } else { oids::HEAP },
+            columns: table.next_column_id.saturating_sub(1) as usize,
+            has_index: table.primary_key.is_some() || !table.indexes.is_empty() || !table.expression_indexes.is_empty(),
+            checks: table.checks.len(),
+            has_triggers: table.is_linked() || table.has_deferrable_index() || snapshot.has_triggers(table.id),
+            has_rules: snapshot.has_rules(table.id) || table.family.materialized.is_some(),
+            row_security: table.family.row_security,
+            family: Some(&table.family),
+            persistence,
+            options: Some(&*options).filter(|all| !all.is_empty()),
+        },
+    );
+    rows.amend(&[
+        ("relreplident", text(table.replica_identity_letter())),
+        ("relfilenode", oid(if partitioned { 0 } else { oids::of(table.storage_id) })),
+    ]);
+    if let Some(toast) = ToastTable::of(table) {
+        push_toast(rows, toast, persistence, table.annotation(AnnotationKind::ToastParameters, WHOLE));
+    }
+    let members = partition_members(snapshot, table);
+    for index in indexes::of(table) {
+        let with = index.on_expressions.filter(|on_expressions| on_expressions.definition.contains(" WITH ("));
+        let plain = || crate::functions::index_parameters(table, index.oid).join(",");
+        let options = with.map_or_else(plain, |on_expressions| on_expressions.clauses().parameters.join(","));
+        let options = Some(options.as_str()).filter(|options| !options.is_empty());
+        let (oid, name, method, columns) = (index.oid, index.name, index.method, index.columns.len());
+        let (kind, family) = (if partitioned { "I" } else { "i" }, Some(&table.family));
+        let relation = Relation { oid, name, namespace, kind, method, columns, family, ..Relation::default() };
+        push_relation(rows, &Relation { persistence, options, ..relation });
+        rows.amend(&[("relispartition", truth(members.iter().any(|member| member.own.oid == oid)))]);
+        let has_members = |id: u32| {
+            table.annotation(AnnotationKind::FormerIndexChild, id).is_some()
+                || catalog::dependency::index_tree(snapshot, table, id).len() > 1
+        };
+        rows.amend(&[("relhassubclass", truth(partitioned && table.index_id(name).is_some_and(has_members)))]);
+    }
+}
+
+/// The rows of a TOAST table and of its index, without their oids and names.
+static TOAST: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_class");
+    for (kind, method, columns) in [("t", oids::HEAP, 3), ("i", oids::BTREE, 2)] {
+        push_relation(&mut rows, &Relation { kind, method, columns, has_index: kind == "t", ..Relation::default() });
+    }
+    rows.into_rows()
+});
+
+/// Links the table of the last row to its TOAST table, and adds the rows of that and of its index.
+fn push_toast(rows: &mut SystemTable, toast: ToastTable<'_>, persistence: Option<&str>, options: Option<&str>) {
+    rows.amend(&[("reltoastrelid", oid(toast.oid))]);
+    for (model, (own, name)) in TOAST.iter().zip(toast.relations()) {
+        let namespace = oid(toast.namespace());
+        rows.push_like(
+            model,
+            &[("oid", oid(own)), ("relname", text(name)), ("relnamespace", namespace), ("relfilenode", oid(own))],
+        );
+        if let Some(persistence) = persistence {
+            rows.amend(&[("relpersistence", text(persistence))]);
+        }
+        if let Some(options) = options.filter(|_| own == toast.oid) {
+            rows.amend(&[("reloptions", text(format!("{{{options}}}")))]);
+        }
+    }
+}

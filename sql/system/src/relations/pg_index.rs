@@ -1,0 +1,104 @@
+//! `pg_index`: the details of indexes that `pg_class` lacks.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, TableDescriptor,
+    descriptor::annotation::{AnnotationKind, WHOLE},
+    error::SqlResult,
+    indexes::{self, Index},
+    name::PG_CATALOG,
+    oids,
+    system_table::{SystemTable, int2, oid, text, truth},
+    toast::ToastTable,
+    types::Datum,
+};
+use pg::ShownExpression;
+
+use super::opclasses;
+use crate::functions::FORMS;
+
+pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_index");
+    for table in snapshot.tables() {
+        indexes::of(table).for_each(|index| push(&mut rows, snapshot, table, &index));
+    }
+    push_toast_indexes(&mut rows, snapshot);
+    Ok(rows)
+}
+
+fn push_toast_indexes(rows: &mut SystemTable, snapshot: &CatalogSnapshot) {
+    /// The oids of the operator classes `oid_ops` and `int4_ops`.
+    const CLASSES: [u32; 2] = [1981, 1978];
+    let mut model = SystemTable::of(PG_CATALOG, "pg_index");
+    model.push(&[("indnatts", int2(2)), ("indnkeyatts", int2(2))]);
+    for (name, numbers) in [("indkey", [1, 2]), ("indcollation", [0, 0]), ("indclass", CLASSES), ("indoption", [0, 0])]
+    {
+        model.amend(&[(name, vector(numbers.into_iter()))]);
+    }
+    let set = ["indisunique", "indisprimary", "indimmediate", "indisvalid", "indisready", "indislive"];
+    let unset = ["indnullsnotdistinct", "indisexclusion", "indisclustered", "indcheckxmin", "indisreplident"];
+    model.amend(&set.map(|name| (name, truth(true))));
+    model.amend(&unset.map(|name| (name, truth(false))));
+    for toast in ToastTable::all(snapshot) {
+        rows.push_like(&model.rows()[0], &[("indexrelid", oid(toast.index())), ("indrelid", oid(toast.oid))]);
+    }
+}
+
+/// Formats numbers as an `int2vector` or `oidvector`, that is, separated by spaces.
+fn vector(numbers: impl Iterator<Item = u32>) -> Datum {
+    text(Vec::from_iter(numbers.map(|number| number.to_string())).join(" "))
+}
+
+/// Returns the oid of the collation of the index key at position `at`, or 0 if it has none.
+fn collation(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Index<'_>, at: usize) -> u32 {
+    let key = &index.columns[at];
+    if let Some((_, column)) = table.visible().find(|(_, column)| column.id == key.number) {
+        return table.collation_of(column);
+    }
+    let derived = || {
+        let expr = &index.on_expressions?.keys.get(at)?.expr;
+        let sql = format!("SELECT ({expr}) FROM {}.{}", pg::quoted(&table.schema), pg::quoted(&table.name));
+        let mut names = Arc::unwrap_or_clone(catalog::analyzer_catalog::of_table(table, snapshot).ok()?);
+        names.add_aliases(&sql).ok()?;
+        let (parsed, facts) = (pg::parse(&sql).ok()?.pop()?, pg::SessionSnapshot::without_path().with_markers(&sql));
+        pg::Statement::new(&parsed, Arc::new(names), &[], false, &facts).ok()?.collation(0)
+    };
+    match oids::collation_of(key.column_type.pg_type) {
+        0 => 0,
+        of_type => derived().map_or(of_type, |own| own.oid),
+    }
+}
+
+fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Index<'_>) {
+    let keys = || index.columns.iter().filter_map(|column| Some((column.column_type.pg_type, column.key.as_ref()?)));
+    let shown = index.on_expressions.map(|on_expressions| indexes::shown(snapshot, table, on_expressions));
+    let said = |shown: Option<&ShownExpression>| {
+        shown.map_or(Datum::Null, |shown| text(format!("{}{FORMS}{}", shown.plain, shown.pretty)))
+    };
+    let id = table.index_id(index.name).unwrap_or_default();
+    let is_chosen = |topic| truth(table.annotation(topic, WHOLE).is_some_and(|said| said.parse() == Ok(index.oid)));
+    rows.push(&[
+        ("indexrelid", oid(index.oid)),
+        ("indrelid", oid(oids::of(table.id))),
+        ("indnatts", int2(index.columns.len() as i16)),
+        ("indnkeyatts", int2(keys().count() as i16)),
+        ("indisunique", truth(index.unique)),
+        ("indnullsnotdistinct", truth(!index.nulls_distinct)),
+        ("indisprimary", truth(index.primary)),
+        ("indisexclusion", truth(index.on_expressions.is_some_and(|own| own.exclusion.is_some()))),
+        ("indimmediate", truth(index.immediate)),
+        ("indisclustered", is_chosen(AnnotationKind::Cluster)),
+        ("indisvalid", truth(table.is_valid_index(id) && indexes::covers_partitions(snapshot, table, index.oid))),
+        ("indcheckxmin", truth(false)),
+        ("indisready", truth(table.is_ready_index(id))),
+        ("indislive", truth(true)),
+        ("indisreplident", is_chosen(AnnotationKind::ReplicaIdentity)),
+        ("indkey", vector(index.columns.iter().map(|column| column.number))),
+        ("indcollation", vector((0..keys().count()).map(|at| collation(snapshot, table, index, at)))),
+        ("indclass", vector(keys().map(|(pg_type, key)| opclasses::of_key(snapshot, index, pg_type, key)))),
+        ("indoption", vector(keys().map(|(_, key)| u32::from(key.descending) + 2 * u32::from(key.nulls_first)))),
+        ("indexprs", said(shown.as_ref().and_then(|shown| shown.expressions.as_ref()))),
+        ("indpred", said(shown.as_ref().and_then(|shown| shown.predicate.as_ref()))),
+    ]);
+}

@@ -1,0 +1,135 @@
+//! The indexes and key constraints of PostgreSQL's system tables. They describe the keys of these tables, whose lookups
+//! use [the indexes of `SystemTable`](SystemTable::find).
+
+use std::sync::LazyLock;
+
+use catalog::{
+    name::PG_CATALOG,
+    oids,
+    system_table::{SystemTable, int2, int4, oid, text, truth},
+};
+use pg::{
+    Value,
+    relations::{self, SystemRelation},
+};
+
+/// An index of a system table.
+pub(crate) struct SystemIndex {
+    pub oid: u32,
+    pub name: &'static str,
+    pub table: &'static SystemRelation,
+    /// `p` for a primary key, `u` for another unique index, and otherwise `i`.
+    kind: &'static str,
+    /// The oid of the index's constraint, or 0.
+    constraint: u32,
+    /// For the keys: column numbers, names of operator classes, collations and stored types, separated by spaces.
+    vectors: [&'static str; 4],
+}
+
+/// All indexes of system tables.
+pub(crate) static ALL: LazyLock<Vec<SystemIndex>> =
+    LazyLock::new(|| include_str!("system_indexes.txt").lines().filter_map(read).collect());
+
+fn read(line: &'static str) -> Option<SystemIndex> {
+    let [oid, name, table, kind, constraint, keys, classes, collations, types] = Vec::from_iter(line.split(','))[..]
+    else {
+        return None;
+    };
+    let table = relations::all().iter().find(|known| table.parse() == Ok(known.oid))?;
+    let (oid, constraint) = (oid.parse().ok()?, constraint.parse().ok()?);
+    Some(SystemIndex { oid, name, table, kind, constraint, vectors: [keys, classes, collations, types] })
+}
+
+impl SystemIndex {
+    /// Returns the name and the type oid of each column of the index.
+    pub fn columns(&self) -> impl Iterator<Item = (&'static str, u32)> {
+        self.vectors[0].split(' ').zip(self.vectors[3].split(' ')).filter_map(|(number, of)| {
+            Some((self.table.columns.get(number.parse::<usize>().ok()? - 1)?.0, of.parse().ok()?))
+        })
+    }
+
+    /// Returns the quoted names of the index's columns.
+    pub fn column_names(&self) -> Vec<String> {
+        self.columns().map(|(name, _)| pg::quoted(name)).collect()
+    }
+
+    /// Returns the statement that `pg_get_indexdef` shows.
+    pub fn definition(&self) -> String {
+        let (unique, columns) = (if self.kind == "i" { "" } else { "UNIQUE " }, self.column_names().join(", "));
+        format!("CREATE {unique}INDEX {} ON {PG_CATALOG}.{} USING btree ({columns})", self.name, self.table.name)
+    }
+}
+
+/// Returns the index with this oid.
+pub(crate) fn find(oid: u32) -> Option<&'static SystemIndex> {
+    ALL.iter().find(|index| index.oid == oid)
+}
+
+/// Returns the text that `pg_get_constraintdef` shows for the key constraint of a system table with this oid.
+pub(crate) fn constraint_definition(oid: u32) -> Option<String> {
+    let index = ALL.iter().find(|index| index.constraint == oid && oid != 0)?;
+    Some(format!("{} ({})", if index.kind == "p" { "PRIMARY KEY" } else { "UNIQUE" }, index.column_names().join(", ")))
+}
+
+/// The rows of `pg_index`.
+pub(crate) static INDEXES: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_index");
+    for index in ALL.iter() {
+        let (count, [keys, classes, collations, _]) = (index.columns().count(), index.vectors);
+        rows.push(&[
+            ("indexrelid", oid(index.oid)),
+            ("indrelid", oid(index.table.oid)),
+            ("indnatts", int2(count as i16)),
+            ("indnkeyatts", int2(count as i16)),
+            ("indisunique", truth(index.kind != "i")),
+            ("indisprimary", truth(index.kind == "p")),
+            ("indkey", text(keys)),
+            ("indcollation", text(collations)),
+            ("indclass", text(Vec::from_iter(classes.split(' ').map(own_class)).join(" "))),
+            ("indoption", text(vec!["0"; count].join(" "))),
+        ]);
+        rows.amend(&["indimmediate", "indisvalid", "indisready", "indislive"].map(|column| (column, truth(true))));
+        let unset = ["indnullsnotdistinct", "indisexclusion", "indisclustered", "indcheckxmin", "indisreplident"];
+        rows.amend(&unset.map(|column| (column, truth(false))));
+    }
+    rows.into_rows()
+});
+
+/// Returns the oid of the built-in btree class with this name.
+fn own_class(name: &str) -> String {
+    pg::index_classes::of_method("btree").find(|class| class.name == name).map_or(0, |class| class.oid).to_string()
+}
+
+/// The rows of `pg_constraint`.
+pub(crate) static CONSTRAINTS: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
+    let mut rows = SystemTable::of(PG_CATALOG, "pg_constraint");
+    for index in ALL.iter().filter(|index| index.constraint != 0) {
+        rows.push(&[
+            ("oid", oid(index.constraint)),
+            ("conname", text(index.name)),
+            ("connamespace", oid(oids::namespace(PG_CATALOG).unwrap_or(0))),
+            ("contype", text(index.kind)),
+            ("condeferrable", truth(false)),
+            ("condeferred", truth(false)),
+            ("conrelid", oid(index.table.oid)),
+            ("conindid", oid(index.oid)),
+            ("coninhcount", int4(0)),
+            ("conkey", text(format!("{{{}}}", index.vectors[0].replace(' ', ",")))),
+        ]);
+        rows.amend(&["convalidated", "conislocal", "connoinherit"].map(|column| (column, truth(true))));
+        rows.amend(&["contypid", "conparentid", "confrelid"].map(|column| (column, oid(0))));
+        rows.amend(&["confupdtype", "confdeltype", "confmatchtype"].map(|column| (column, text(" "))));
+    }
+    rows.into_rows()
+});
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_line_is_read() {
+        assert_eq!(ALL.len(), include_str!("system_indexes.txt").lines().filter(|line| !line.starts_with('#')).count());
+        assert_eq!(find(2663).unwrap().column_names(), ["relname", "relnamespace"]);
+    }
+}
