@@ -103,7 +103,8 @@ impl fmt::Debug for Expression {
 fn analysed(sql: &str, mut names: AnalyzerCatalog) -> SqlResult<Statement> {
     let parsed = pg::parse(sql)?.pop().ok_or_else(|| SqlError::syntax("syntax error at end of input"))?;
     names.add_aliases(sql)?;
-    Ok(Statement::new(&parsed, Arc::new(names), &[], false, &pg::SessionSnapshot::without_path().with_markers(sql))?)
+    let session = pg::SessionSnapshot::without_path().with_markers(sql);
+    Ok(Statement::with_needed_types(&parsed, Arc::new(names), &[], false, &session)?)
 }
 
 fn select(text: &str, table: &TableDescriptor) -> String {

@@ -3,8 +3,6 @@
 //!
 //! A relation's oid is computed from its id in FlareDB's catalog ([`oid_of`]), and is the oid that clients see.
 //! [`AnalyzerCatalog::relation`] maps an oid back to the relation's name.
-//!
-//! Note that a row type's memory is never freed once the type has been registered with rupg.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +15,7 @@ use rupg_pgcatalog::builtin::SessionType;
 use rupg_types::oid;
 
 use crate::{
-    catalog::{aliases, languages, session_types, thread_types::TypeList},
+    catalog::{aliases, languages, row_types, session_types, thread_types::TypeList},
     oids::{INFORMATION_SCHEMA, INFORMATION_SCHEMA_NAME, OWNER, PUBLIC, id_of, object_of, oid_of},
 };
 
@@ -34,6 +32,8 @@ pub struct AnalyzerCatalog {
     pub(crate) casts: Vec<rupg_catalog::Cast>,
     /// The catalog's types and functions, computed on first use.
     types: OnceLock<TypeList>,
+    /// `types` without the row types of tables, computed on first use. `None` if they cannot be left out.
+    types_without_rows: OnceLock<Option<TypeList>>,
     /// A copy of this catalog from before a batch of tables was added. The keys and defaults of the new tables are
     /// analysed against this copy, so that the growing catalog need not be cloned for each table.
     before_tables: Option<Arc<AnalyzerCatalog>>,
@@ -127,7 +127,7 @@ impl AnalyzerCatalog {
                 catalog.set_next_oid(aliases::namespace(id));
                 catalog.create_schema(&aliases::schema(id), OWNER)?;
                 catalog.set_next_oid(others);
-                self.types.take();
+                self.forget_types();
             }
         }
         Ok(())
@@ -166,7 +166,7 @@ impl AnalyzerCatalog {
     }
     pub(crate) fn set_catalog(&mut self, catalog: Catalog) {
         (self.catalog, self.before_tables) = (Arc::new(catalog), None);
-        self.types.take();
+        self.forget_types();
     }
 
     /// Returns a copy of this catalog as it was at the first call of this method. The keys and defaults of tables that
@@ -187,7 +187,20 @@ impl AnalyzerCatalog {
     /// Discards the cached type list, after the catalog's types have changed.
     pub(crate) fn forget_types(&mut self) {
         self.types.take();
+        self.types_without_rows.take();
     }
+
+    /// Returns a copy of this catalog that does not register the [row types of its tables](row_types), or `None` if it
+    /// has no table, or uses a row type in its own definitions.
+    pub(crate) fn without_row_types(&self) -> Option<AnalyzerCatalog> {
+        let is_of_table = |known: &SessionType| matches!(known, SessionType::Row(row) if id_of(row.relation).is_some());
+        let types = self.types_without_rows.get_or_init(|| {
+            let can_omit = self.types().iter().any(is_of_table) && !row_types::has_hidden_use(&self.catalog);
+            can_omit.then(|| self.types().iter().filter(|known| !is_of_table(known)).cloned().collect())
+        });
+        Some(AnalyzerCatalog { types: types.clone()?.into(), ..self.clone() })
+    }
+
     /// Returns the types and functions that are not built into the rupg library.
     pub(crate) fn types(&self) -> &TypeList {
         self.types.get_or_init(|| type_list(session_types::of(self, false)))

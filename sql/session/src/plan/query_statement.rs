@@ -86,7 +86,8 @@ impl QueryStatement {
                     }
                     None => {
                         this.tag = parsed.is_call().then_some("CALL");
-                        vec![(Statement::new(&parsed, names, &declared, true, facts).map_err(located)?, true)]
+                        let statement = Statement::with_needed_types(&parsed, names, &declared, true, facts);
+                        vec![(statement.map_err(located)?, true)]
                     }
                 }
             }

@@ -275,7 +275,15 @@ impl AnalyzerCatalog {
         facts: &SessionSnapshot,
         new: &AnalyzerCatalog,
     ) -> Result<String> {
-        let rewrite = self.rewrite_text(table, (kind, text), facts, new)?;
+        let plain = std::ptr::eq(self, new).then(|| self.without_row_types()).flatten();
+        let plain_rewrite = plain.as_ref().and_then(|plain| {
+            let rewrite = plain.rewrite_text(table, (kind, text), facts, plain).ok()?;
+            (!rewrite.trees.iter().any(crate::catalog::row_types::is_needed_by)).then_some((rewrite, plain))
+        });
+        let (rewrite, new) = match plain_rewrite {
+            Some(found) => found,
+            None => (self.rewrite_text(table, (kind, text), facts, new)?, new),
+        };
         let verified = |bound: String| {
             let again = new.rewrite_text(table, (kind, &bound), &SessionSnapshot::without_path(), new).ok()?;
             (again.references.fingerprint == rewrite.references.fingerprint).then_some(again.text)
