@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   sessions ──► transactions with times, outcomes, what they wrote and saw ──► check(promise) ──► verdict
-//!                a file of JSON lines (docs/formats.md), or a Vec in the simulator
+//!                a file of JSON lines (docs/internals/formats.md), or a Vec in the simulator
 //! ```
 //!
 //! A checker knows nothing of the database's clocks or versions. It asks whether *any* execution explains the answers:

@@ -1,7 +1,7 @@
 //! The record of a store's damaged files. Whoever finds damage reports it here, and the node acts on it.
 //!
 //! A store does not repair its files: it is replaced by an empty store, which gets its replicas from the others. The
-//! severity decides what it may do until then. `docs/faults.md` has the policy for each file.
+//! severity decides what it may do until then. `docs/reference/fault-model.md` has the policy for each file.
 
 use parking_lot::Mutex;
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the bash block of docs/operations.md with six network namespaces as machines:  ./dev faults runbook   (as root)
+# Runs the bash block of docs/operate/runbook.md with six network namespaces as machines:  ./dev faults runbook   (as root)
 # It has its own network, mounts and process ids, so nothing of it outlives this script.
 set -euo pipefail
 [ $$ = 1 ] || exec unshare --net --mount-proc --pid --fork --kill-child "$0"
@@ -21,7 +21,7 @@ on() { exec ip netns exec "machine$1" "${@:2}"; }
 
 trap 'echo "the runbook has failed at: $BASH_COMMAND; logs are in $work"' ERR
 # shellcheck disable=SC2016 # The backquotes are Markdown fences.
-eval "$(sed -n '/^```bash$/,/^```$/{/^```/d;p}' "$docs/operations.md")"
+eval "$(sed -n '/^```bash$/,/^```$/{/^```/d;p}' "$docs/operate/runbook.md")"
 echo "The runbook has passed. Warnings and errors of the nodes:"
 grep ' WARN \| ERROR ' log? || true
 # shellcheck disable=SC2154 # The evaluated block sets `pid`.

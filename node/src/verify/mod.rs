@@ -9,7 +9,8 @@
 //! compares them. If a replica does not answer, it is listed, and the result is never "equal".
 //!
 //! Replicas that differ stay in service, because the majority is not necessarily right. An administrator decides which
-//! replica is wrong, moves it (which rebuilds it from the leader's), and verifies again. See `docs/operations.md`.
+//! replica is wrong, moves it (which rebuilds it from the leader's), and verifies again.
+//! See `docs/operate/check.md`.
 //!
 //! - [`answer`]: a store's side of a comparison.
 //! - [`periodic`]: the background pass over all regions.

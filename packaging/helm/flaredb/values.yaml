@@ -13,7 +13,7 @@ founders: 3
 
 # Set either tls.secretName or insecure.
 tls:
-  # A Secret with the CA's certificate and one node certificate for all pods. docs/install.md lists the names it needs.
+  # A Secret with the CA's certificate and one node certificate for all pods. docs/start/install.md lists the names it needs.
   secretName: ""
   # The keys of the three files in that Secret.
   caKey: ca.crt

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! A store that no other can replace keeps its files. It serves on after a bad checksum, and otherwise ends with exit
-//! code 74. `docs/faults.md` describes this for operators, and [`node::replacement`] has the cluster's side.
+//! code 74. `docs/operate/damaged-files.md` describes this for operators, and [`node::replacement`] has the cluster's
+//! side.
 
 mod scrubber;
 
@@ -235,7 +236,7 @@ impl Restart {
             Restart::WithEmptyStore(reason) => {
                 if !quarantine::read_identity(data_dir).is_some_and(|identity| replacement::can_be_replaced(&identity))
                 {
-                    let advice = "No other nodes can rebuild it, so its files stay: see docs/faults.md";
+                    let advice = "No other nodes can rebuild it, so its files stay: see docs/operate/damaged-files.md";
                     exit_for_disk(&format!("{reason}. {advice}"));
                 }
                 if let Err(error) = quarantine::mark_damaged(data_dir, &reason) {

@@ -1,9 +1,9 @@
 """Checks the documentation. `docs.rs` starts the servers and calls this script.
 
-    docs.py links                       every relative link and anchor in the Markdown files resolves
-    docs.py run FILE [PORT=ACTUAL ...]  runs the file's marked blocks with the binary in FLAREDB_BIN
+    docs.py links                        every relative link and anchor in the Markdown files resolves
+    docs.py run FILES [PORT=ACTUAL ...]  runs the marked blocks of comma-separated files with the binary in FLAREDB_BIN
 
-The line `<!-- tested -->` marks a fenced block. All marked blocks of a file run in one shell, in an empty folder. An `sql` block goes to
+The line `<!-- tested -->` marks a fenced block. All marked blocks of FILES run in one shell, in an empty folder. An `sql` block goes to
 psql on port 5433. The lines of a block after `<!-- output -->` must be the last lines that the tested block before it prints.
 """
 
@@ -47,8 +47,8 @@ def check_links():
 
 
 def script_of(name, ports):
-    """Returns the marked blocks of a file as one bash script, with the actual ports."""
-    text = (ROOT / name).read_text()
+    """Returns the marked blocks of comma-separated files as one bash script, with the actual ports."""
+    text = "".join((ROOT / file).read_text() for file in name.split(","))
     blocks = MARKED_BLOCK.findall(text)
     if not blocks or len(blocks) != len(re.findall(r"<!-- (?:tested|output) -->", text)):
         sys.exit(f"{name} has no marked block, or a mark without a block")

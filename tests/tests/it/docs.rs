@@ -15,11 +15,11 @@ fn script() -> Command {
     command
 }
 
-/// Runs the code blocks that are marked for testing in a documentation file. `ports` maps each port in the text to the
-/// real address that replaces it.
-fn run_blocks(file: &str, ports: &[(u16, String)]) {
+/// Runs the code blocks that are marked for testing in `files`, a comma-separated list of documentation files.
+/// `ports` maps each port in the text to the real address that replaces it.
+fn run_blocks(files: &str, ports: &[(u16, String)]) {
     let mut command = script();
-    command.args(["run", file]).env("FLAREDB_BIN", cluster::binary());
+    command.args(["run", files]).env("FLAREDB_BIN", cluster::binary());
     for (written, address) in ports {
         let (_, actual) = address.rsplit_once(':').expect("an address has a port");
         command.arg(format!("{written}={actual}"));
@@ -51,7 +51,7 @@ async fn the_tutorial_runs() {
     let cluster = Cluster::start_ready(3).await;
     let mut ports = sql_ports(&cluster);
     ports.push((5533, cluster.nodes()[0].address()));
-    run_blocks("docs/tutorial.md", &ports);
+    run_blocks("docs/start/tutorial.md", &ports);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -61,5 +61,5 @@ async fn a_database_moves_from_postgresql() {
     let mut ports = sql_ports(&cluster);
     ports.push((5432, postgres.address()));
     ports.push((26257, cluster.nodes()[0].address()));
-    run_blocks("docs/migrating.md", &ports);
+    run_blocks("docs/move-in/migrate.md,docs/move-in/pg-dump.md,docs/develop/connect.md", &ports);
 }

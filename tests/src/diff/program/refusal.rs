@@ -7,8 +7,8 @@ use super::{
 };
 use crate::diff::answer::Answer;
 
-/// Substrings of FlareDB's error messages for the tolerated missing features. Each feature is listed in `docs/sql.md`
-/// or `tests/known_failures.txt`.
+/// Substrings of FlareDB's error messages for the tolerated missing features. Each feature is listed in
+/// `docs/reference` or `tests/known_failures.txt`.
 const MISSING_FEATURES: &[&str] = &["ALTER COLUMN TYPE behind changes of rows"];
 
 /// Returns the missing feature that an error answer names, if any.

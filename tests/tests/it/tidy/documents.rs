@@ -20,14 +20,15 @@ fn documents_are_there() {
         "README.md",
         "CONTRIBUTING.md",
         "LICENSE",
-        "docs/tutorial.md",
-        "docs/migrating.md",
-        "docs/compatibility.md",
-        "docs/differences.md",
-        "docs/internals.md",
-        "docs/sql.md",
-        "docs/operations.md",
-        "docs/formats.md",
+        "docs/SUMMARY.md",
+        "docs/start/tutorial.md",
+        "docs/move-in/migrate.md",
+        "docs/reference/compatibility.md",
+        "docs/reference/differences.md",
+        "docs/reference/flaredb-sql.md",
+        "docs/operate/runbook.md",
+        "docs/internals/statement.md",
+        "docs/internals/formats.md",
     ] {
         assert!(!read(path).trim().is_empty(), "{path} is empty");
     }
