@@ -7,6 +7,9 @@
 //!
 //! The new store has new peer ids. So it votes only in regions that have given it their data, and no quorum counts on
 //! a promise that the damaged store may have forgotten. The caller restarts the node and moves the files.
+//!
+//! Nothing is repaired in place. That is one mechanism for every file, at the price of copying the whole store for one
+//! bad block.
 
 use std::{sync::Arc, time::Duration};
 

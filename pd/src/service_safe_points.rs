@@ -7,6 +7,9 @@
 //!
 //! An unsafe recovery drops some commits and may add others, so it begins a new *timeline*. What a reader has seen
 //! before no longer matches the cluster's past, and PD refuses every claim from before the timeline's start.
+//!
+//! A recovery may have lost any record, so PD learns of it from the survivors' data directories, and then stores the
+//! timeline's start. The change log, slots and origins compare their own timeline with it, and stop.
 
 use proto::{
     Timestamp,

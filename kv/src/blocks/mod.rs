@@ -23,6 +23,8 @@
 //!
 //! A follower keeps blocks for the follower reads that it answers. Reverse scans and scans with a limit use the row
 //! store alone.
+//!
+//! Blocks are only a cache. Rows stay the only stored form, so analytics need no second copy on disk.
 
 mod block;
 mod cache;

@@ -1,5 +1,8 @@
 //! Reads from the row cache of this node's own store. They need no request and never wait, so they cost a fraction of
 //! an ordinary read. A caller tries them first, and makes the ordinary read if they return `None`.
+//!
+//! A loop or a nested join first asks the leader to advance the region's resolved timestamp. Its node's own replica can
+//! then answer by a function call, so a row costs no round trip.
 
 use bytes::Bytes;
 use parking_lot::MutexGuard;

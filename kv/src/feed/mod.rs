@@ -28,6 +28,8 @@
 //!
 //! Bulk loads are not changes, because they may write below a resolved timestamp. A reader takes a snapshot of a loaded
 //! range at the commit that makes the range visible, and follows the range from there.
+//!
+//! The price of a pulled feed is polling, and a scan of the changed tables for a reader that is far behind.
 
 pub(crate) mod index;
 pub(crate) mod lock_index;

@@ -18,6 +18,9 @@
 //! A search starts the background work that builds a missing graph, or takes changed keys into one. Where no graph can
 //! answer, the search compares every entry. That is the case until a graph is built, for a snapshot older than the
 //! graph remembers, and for the entries that do not fit in memory.
+//!
+//! Graphs are never stored. The index has one plain entry for each row, so it needs nothing new for transactions,
+//! splits or backups.
 
 mod cache;
 mod recent;

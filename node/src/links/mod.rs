@@ -8,6 +8,9 @@
 //!
 //! A route has at most one relay. A store that cannot reach PD even so can commit nothing, and therefore gives its
 //! leaderships to peers that can.
+//!
+//! Relays lie below the protocols, so neither Raft nor PD needs forwarding of its own. The price is that a change of
+//! route breaks the calls in flight.
 
 mod table;
 

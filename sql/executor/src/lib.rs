@@ -10,6 +10,9 @@
 //! spill to disk when the pool refuses.
 //!
 //! This crate does not choose plans, manage transactions or table locks, or talk to the client.
+//!
+//! Because operators share their registers, a join copies nothing, and no expression runs for a row that nobody asks
+//! for. Row locks and constraint checks are batched like reads.
 
 pub mod backend;
 pub mod execution;

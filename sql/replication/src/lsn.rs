@@ -9,6 +9,9 @@
 //! Commit timestamps are not unique, but positions must be. So the transactions of one millisecond take their positions
 //! one after another, in the order of their commit and start timestamps. Every reader begins at the start of a
 //! millisecond and counts the same changes, so all readers on all nodes compute the same positions.
+//!
+//! Positions are computed from the row versions because there is no single log, and no decoded stream is stored. The
+//! price is that each reader reads the tables of all publications of its database.
 
 use std::{fmt, str::FromStr};
 

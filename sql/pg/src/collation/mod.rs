@@ -10,6 +10,8 @@
 //! ```
 //!
 //! Text in byte order has no [`Collator`], and nothing of this applies to it.
+//!
+//! Collated comparisons become comparisons of sort keys so that joins, hashing and the stores compare only bytes.
 
 mod cases;
 mod collator;

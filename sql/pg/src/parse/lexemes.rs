@@ -3,6 +3,8 @@
 //! The objects with these names must be loaded into the analyser's catalog before analysis. The parse tree would miss
 //! names inside strings, as in function bodies, dynamic statements and `regclass` constants. Collecting too many names
 //! is harmless.
+//!
+//! The analyser gets only these objects, and not the whole catalog, because its lookups are linear.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,8 @@
 //!
 //! Unused expressions are dropped before constant folding. So, as in PostgreSQL, `SELECT a FROM (SELECT a, 1 / 0 FROM
 //! t) s` does not fail.
+//!
+//! The rewrites work on the planner's own tree, not on rupg's.
 
 mod join_removal;
 mod subplan;

@@ -3,6 +3,9 @@
 //! A transaction stores a hash of its start timestamp in each row that it writes, and each subtransaction a variant of
 //! it ([`Txn::writer_id`]). The commit timestamp would not do, because `RETURNING xmin` must give the final value before
 //! the commit.
+//!
+//! The hash costs five bytes a row. The timestamps of MVCC versions would cost nothing, but every read and cache would
+//! have to carry them, and a rewrite of the table would change them.
 
 use catalog::error::SqlResult;
 use kv::Txn;

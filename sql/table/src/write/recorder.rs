@@ -19,6 +19,10 @@
 //!
 //! The session attaches a recorder to its KV transactions if the database has a publication. Otherwise a write only
 //! finds that there is none.
+//!
+//! Changes live in the versions of their rows, because a separate change log would cost each commit another region.
+//! Only what fits into no version becomes a note. What a transaction wrote before a table was published is in no
+//! stream, so a new slot waits for the database's writers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -19,6 +19,9 @@
 //! enforce this.
 //!
 //! All fired events are hashed into a trace. Two runs of one seed must give the same hash.
+//!
+//! tokio's fixed order of tasks would hide races. The simulator also checks Raft's safety and the leases at every turn,
+//! so few seeds find a bug. It runs SQL too, but not DataFusion, whose tasks and random hash keys would not repeat.
 
 mod clock;
 mod executor;

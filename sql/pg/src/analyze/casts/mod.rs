@@ -14,6 +14,8 @@
 //! ```
 //!
 //! A stored definition keeps the edited text. So, as in PostgreSQL, it depends on the function and not on the cast.
+//!
+//! The types of operands come from a trial analysis. A database without casts pays nothing.
 
 mod choice;
 pub(crate) mod probe;

@@ -26,6 +26,9 @@
 //!
 //! An outer extent of a single ordinal, as in `int4range(room, room, '[]') WITH &&`, acts like an equality. Its writer
 //! only shares that ordinal's node, which is the root of another such tree for the inner extents.
+//!
+//! The tree exists because the lock table knows only single keys. It takes some 50 locks for a row, and ranges that
+//! only touch do not wait for each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 
