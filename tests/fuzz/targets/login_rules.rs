@@ -1,9 +1,9 @@
 //! Fuzzes the parsing of login rules and password verifiers, which a login reads from the catalog.
 #![no_main]
 
-#[path = "../../../sql/session/src/login/rules.rs"]
+#[path = "../../../sql/gateway/src/login/rules.rs"]
 mod rules;
-#[path = "../../../sql/session/src/login/verifier.rs"]
+#[path = "../../../sql/gateway/src/login/verifier.rs"]
 mod verifier;
 
 libfuzzer_sys::fuzz_target!(|input: &str| {
