@@ -270,7 +270,7 @@ impl Service {
     }
 
     async fn at_once(&self, now: ClockReading, body: &Body) -> Result<pd_response::Body, Failure> {
-        use pd_response::Body as Out;
+        use proto::wire::pd_response::Body as Out;
         Ok(match body {
             Body::Timestamp(r) => Out::Timestamp(self.timestamps(now, r.count).await?),
             Body::AllocIds(r) => Out::AllocIds(self.alloc_ids(r.count).await?),

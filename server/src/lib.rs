@@ -40,6 +40,7 @@ pub mod metrics;
 pub mod pgwire;
 pub mod preauth_limit;
 pub mod process;
+pub mod publishers;
 pub mod replication_status;
 pub mod rpc;
 pub mod storage;

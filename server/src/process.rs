@@ -208,7 +208,7 @@ impl Server {
             spill: self.engines.1.clone(),
             background: background::runtime(syntax::parse::FUNCTION_THREAD_STACK_BYTES).ok(),
         });
-        let sql_node = SqlNode::new(Arc::clone(&gateway), Some(Arc::new(subscriber::client::Publishers)));
+        let sql_node = SqlNode::new(Arc::clone(&gateway), Some(Arc::new(crate::publishers::Publishers)));
         while let Err(error) = sql_node.start().await {
             tracing::info!(%error, "the catalog cannot be loaded yet");
             SystemClock.sleep(GATEWAY_AGAIN_AFTER).await;

@@ -7,9 +7,11 @@
 //! The catalog has what DDL sets. [`replication::subscription`] has the rest of the stored state, and the protocol.
 //! The statements about subscriptions and the functions of replication origins are in `session`.
 //!
+//! A worker is a session on any node. It holds a replication origin, whose position commits with the rows. So a former
+//! worker is fenced, and needs no notice.
+//!
 //! | file | |
 //! | --- | --- |
-//! | [`client`] | the sockets and logins of connections to publishers |
 //! | `launcher` | starts and stops this node's workers |
 //! | `worker`, `table_copy` | a worker's life: copies, stream, commits, reports |
 //! | `mapping` | how a remote table's columns and rows correspond to a local table's |
@@ -17,7 +19,6 @@
 
 mod apply;
 mod batch;
-pub mod client;
 mod launcher;
 mod mapping;
 mod table_copy;

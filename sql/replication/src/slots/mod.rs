@@ -12,6 +12,9 @@
 //!
 //! A slot is invalidated in its record before its service safe point is removed. So a valid record proves that the
 //! slot's changes are still there.
+//!
+//! Because the reader's own node knows whether it still has the slot, freeing a slot needs no write. A silent node
+//! loses its slots after three seconds.
 
 pub mod maintenance;
 pub mod presence;

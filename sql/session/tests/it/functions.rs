@@ -1,4 +1,5 @@
-//! Checks the list of missing PostgreSQL 15 functions in `docs/functions.md`. `UPDATE_GOLDENFILES=1` regenerates it.
+//! Checks the list of missing PostgreSQL 15 functions in `docs/reference/functions.md`. `UPDATE_GOLDENFILES=1`
+//! regenerates it.
 
 use std::{fmt::Write, fs, path::Path};
 
@@ -75,10 +76,10 @@ async fn the_list_of_missing_functions_is_true() {
         callable.len(),
     );
     let crate_folder = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo runs tests");
-    let path = Path::new(&crate_folder).join("../../docs/functions.md");
+    let path = Path::new(&crate_folder).join("../../docs/reference/functions.md");
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         fs::write(&path, &document).expect("the document can be written");
     }
     let written = fs::read_to_string(&path).unwrap_or_default();
-    assert!(written == document, "docs/functions.md is out of date; UPDATE_GOLDENFILES=1 writes it");
+    assert!(written == document, "docs/reference/functions.md is out of date; UPDATE_GOLDENFILES=1 writes it");
 }

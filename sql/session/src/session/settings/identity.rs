@@ -86,7 +86,7 @@ impl Session {
     }
 
     /// Returns the qualified name of a text search configuration. Fails with 22023 if it does not exist.
-    pub(super) fn configuration(&self, name: &str) -> SqlResult<String> {
+    pub(in crate::session) fn configuration(&self, name: &str) -> SqlResult<String> {
         if let Some(built_in) = pg::languages::named(name) {
             return Ok(built_in.to_owned());
         }

@@ -1,4 +1,4 @@
-//! The sockets of subscriptions: replication connections to publishers.
+//! The sockets of subscriptions: replication connections to publishers. The workers are in `subscriber`.
 //!
 //! `tokio-postgres` has no replication mode, and the client of `pgwire` tries only one host. So this module frames the
 //! messages itself, with the encoders and the authentication of `postgres-protocol`.
