@@ -205,7 +205,7 @@ fn new_region(start: Bytes, ids: NewRegionIds) -> NewRegion {
 }
 
 fn peer_change(change: PeerChangeStep) -> Result<PeerChange, FailedStep> {
-    use proto::wire::peer_change_step::Kind;
+    use peer_change_step::Kind;
     Ok(match change.kind.ok_or_else(|| refused("a change of a kind that this version does not know"))? {
         Kind::AddLearner(peer) => PeerChange::AddLearner(Peer::try_from(peer).map_err(|e| refused(e.to_string()))?),
         Kind::Promote(id) => PeerChange::Promote(PeerId(id)),

@@ -46,7 +46,7 @@ impl fmt::Display for Step {
 /// Builds the message that tells a store to execute step `index` of the scheduling operator `op`. Returns `None` if
 /// there is no such step, or if a peer or region that it needs is missing.
 pub fn for_store(op: &Operator, index: usize, view: &RegionView, cluster: &Cluster) -> Option<RegionStep> {
-    use proto::wire::region_step::Kind;
+    use region_step::Kind;
     let kind = match op.plan.steps.get(index)? {
         Step::TransferLeader { to } => {
             let can_wait = op.plan.kind == super::Kind::Improve && op.plan.steps.len() == 1;
@@ -77,7 +77,7 @@ pub fn for_store(op: &Operator, index: usize, view: &RegionView, cluster: &Clust
 }
 
 fn changes(step: &Step, view: &RegionView) -> Option<Vec<PeerChangeStep>> {
-    use proto::wire::peer_change_step::Kind;
+    use peer_change_step::Kind;
     let id = |store: &StoreId| view.region.peer_on(*store).map(|p| p.id.0);
     let kinds: Option<Vec<Kind>> = match step {
         Step::AddLearner { store, peer } => {

@@ -16,7 +16,6 @@ use replication::{
 };
 use session::SqlNode;
 use session::session::Session;
-use system::cluster::subscriptions::{self, SubscriptionStatus};
 
 use super::worker::Worker;
 

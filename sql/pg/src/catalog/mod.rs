@@ -8,7 +8,6 @@ pub(crate) mod collations;
 pub mod datetime;
 pub(crate) mod domain_checks;
 pub mod languages;
-pub(crate) mod row_types;
 pub mod session_snapshot;
 pub(crate) mod session_types;
 pub(crate) mod thread_types;

@@ -152,7 +152,7 @@ impl SubscriptionStatement {
 }
 
 fn alteration(alter: &AlterSubscriptionStmt) -> Result<SubscriptionAction> {
-    use rupg_sql::nodes::AlterSubscriptionType as Kind;
+    use AlterSubscriptionType as Kind;
     let options = |allowed: &[&str]| read_options(&alter.options, allowed);
     let publications = |edit: PublicationEdit| -> Result<SubscriptionAction> {
         Ok(SubscriptionAction::ChangePublications(edit, words(&alter.publication), options(&["refresh", "copy_data"])?))

@@ -27,7 +27,7 @@ pub(crate) fn refusal(node: &Node) -> Option<Error> {
 
 /// Fails with 42601 if a `jsonpath` uses a method added after PostgreSQL 15.
 pub(crate) fn check_path(value: &Value) -> Result<()> {
-    use rupg_types::PathOp::{Abs, Ceiling, Datetime, Double, Floor, KeyValue, Size, Type};
+    use PathOp::{Abs, Ceiling, Datetime, Double, Floor, KeyValue, Size, Type};
     let Value::JsonPath(path) = value else { return Ok(()) };
     each_path_item(&mut path.expr.clone(), &mut |item| match item {
         PathItem::Method(Abs | Ceiling | Datetime | Double | Floor | KeyValue | Size | Type, _) => Ok(()),

@@ -24,8 +24,31 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("planner", &["proto", "kv", "pg", "catalog", "table"]),
     ("executor", &["proto", "kv", "pg", "catalog", "table", "planner"]),
     ("columnar", &["proto", "kv", "pg", "catalog", "table", "planner"]),
-    ("replication", &["proto", "kv", "pg", "catalog", "table"]),
-    ("session", &["proto", "kv", "pg", "catalog", "table", "planner", "executor", "columnar", "replication"]),
+    ("syntax", &["proto", "kv", "pg", "catalog", "table", "planner"]),
+    ("gateway", &["proto", "kv", "pg", "catalog", "table", "planner", "syntax"]),
+    ("replication", &["proto", "kv", "pg", "catalog", "table", "gateway"]),
+    ("system", &["proto", "kv", "pg", "catalog", "table", "planner", "gateway", "replication"]),
+    ("ddl", &["proto", "kv", "pg", "catalog", "table", "planner", "syntax", "gateway", "replication", "system"]),
+    (
+        "session",
+        &[
+            "proto",
+            "kv",
+            "pg",
+            "catalog",
+            "table",
+            "planner",
+            "executor",
+            "columnar",
+            "syntax",
+            "gateway",
+            "replication",
+            "system",
+            "ddl",
+        ],
+    ),
+    ("subscriber", &["kv", "pg", "catalog", "table", "executor", "gateway", "replication", "session"]),
+    ("backup", &["proto", "kv", "pg", "catalog", "table", "syntax", "gateway", "ddl", "platform", "tools"]),
     ("hnsw", &["proto", "kv", "pg", "table"]),
     ("history", &[]),
     ("platform", &["proto", "raftstore", "kv", "node"]),
@@ -42,14 +65,23 @@ const ARROWS: &[(&str, &[&str])] = &[
             "table",
             "columnar",
             "hnsw",
+            "pg",
+            "catalog",
+            "syntax",
+            "gateway",
+            "replication",
+            "system",
+            "ddl",
             "session",
+            "subscriber",
+            "backup",
             "platform",
             "tools",
             "web-console",
         ],
     ),
     ("scripts", &["server", "tests"]),
-    ("sim", &["proto", "raftstore", "kv", "pd", "node", "catalog", "table", "session", "history"]),
+    ("sim", &["proto", "raftstore", "kv", "pd", "node", "catalog", "table", "gateway", "session", "history"]),
     ("tests", &["proto", "raftstore", "kv", "pd", "node", "history", "platform", "sim"]),
 ];
 
@@ -60,11 +92,11 @@ const WALLS: &[(&str, &[&str], &str)] = &[
     ("pgwire", &["platform", "server"], "only server knows the PostgreSQL wire, and platform its channel binding"),
     (
         "tonic",
-        &["platform", "tools", "web-console", "server", "tests"],
+        &["platform", "tools", "backup", "web-console", "server", "tests"],
         "only the crates under server/ have sockets, and tests are clients",
     ),
     ("axum", &["server"], "only server has sockets"),
-    ("sqlparser", &["session"], "it reads key plans and transaction control; pg reads all DDL"),
+    ("sqlparser", &["syntax", "ddl", "session"], "it reads key plans and transaction control; pg reads all DDL"),
     ("usearch", &["hnsw"], "it is C++, and the other crates build without it"),
     ("rocksdb", &["raftstore"], "one door to the disk"),
     ("librocksdb-sys", &["raftstore"], "one door to the disk"),
@@ -205,7 +237,8 @@ fn module_arrows(name: &str) -> BTreeMap<String, BTreeSet<String>> {
 #[test]
 fn modules_of_the_sql_crates_import_downwards() {
     assert!(module_arrows("executor")["operator"].contains("execution"));
-    let crates = ["plpgsql", "pg", "catalog", "table", "planner", "executor", "columnar", "replication", "session"];
+    let crates =
+        ["plpgsql", "pg", "catalog", "table", "planner", "executor", "columnar", "gateway", "replication", "session"];
     let finding = |name| Some(format!("{name}: {}", circle(&module_arrows(name))?.join(" → ")));
     none("circles between modules", crates.into_iter().filter_map(finding).collect());
 }

@@ -1,6 +1,6 @@
-//! Size limits for files and structs. Clippy limits functions (`too_many_lines` in clippy.toml).
+//! Size limits for folders, files and structs. Clippy limits functions (`too_many_lines` in clippy.toml).
 
-use std::sync::LazyLock;
+use std::{collections::BTreeMap, sync::LazyLock};
 
 use regex::Regex;
 use tests::source;
@@ -10,6 +10,7 @@ use super::none;
 const FILE_MEDIAN_MAX: usize = 250;
 const FILE_P90_MAX: usize = 700;
 const FILE_MAX: usize = 1_000;
+const FOLDER_FILES_MAX: usize = 25;
 const STRUCT_FIELDS_MAX: usize = 15;
 
 /// Files exempt from the size limits: uniform tables with one row per line and no logic.
@@ -35,6 +36,18 @@ fn files_are_small() {
         }
     }
     none("file sizes without inline tests", findings);
+}
+
+#[test]
+fn folders_are_small() {
+    let mut counts = BTreeMap::<String, usize>::new();
+    for file in source::rust_files() {
+        *counts.entry(file.path.rsplit_once('/').map_or("", |(folder, _)| folder).to_owned()).or_default() += 1;
+    }
+    counts.retain(|_, files| *files > FOLDER_FILES_MAX);
+    let finding =
+        |(folder, files)| format!("{folder}: {files} files, at most {FOLDER_FILES_MAX}: group them by subject");
+    none("folder sizes", counts.into_iter().map(finding).collect());
 }
 
 #[test]

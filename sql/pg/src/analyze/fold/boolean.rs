@@ -73,7 +73,7 @@ pub(super) fn negate(mut expr: Expr) -> Expr {
         ExprKind::NullTest(operand, wants_null) if !rupg_func::is_row_type(operand.ty) => *wants_null = !*wants_null,
         ExprKind::Distinct { not, .. } => *not = !*not,
         ExprKind::BooleanTest(_, test) => {
-            use rupg_analyze::BoolTest::{IsFalse, IsNotFalse, IsNotTrue, IsNotUnknown, IsTrue, IsUnknown};
+            use BoolTest::{IsFalse, IsNotFalse, IsNotTrue, IsNotUnknown, IsTrue, IsUnknown};
             for (plain, negated) in [(IsTrue, IsNotTrue), (IsFalse, IsNotFalse), (IsUnknown, IsNotUnknown)] {
                 if *test == plain || *test == negated {
                     *test = if *test == plain { negated } else { plain };

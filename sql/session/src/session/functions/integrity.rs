@@ -15,7 +15,6 @@ use catalog::{
 };
 use ddl::integrity::{self, Fault, MAX_FAULTS};
 use futures::{FutureExt, future::BoxFuture};
-use gateway::Gateway;
 use kv::Txn;
 use proto::wire::{CheckTablesRequest, CheckTablesResponse, TableFault};
 use system::access::privileges;

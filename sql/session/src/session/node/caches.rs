@@ -9,7 +9,6 @@ use std::{
 };
 
 use crate::session::node::SqlNode;
-use gateway::Gateway;
 
 /// The time between two evictions. An entry that is used at least this often is never evicted.
 const PERIOD: Duration = Duration::from_secs(10);

@@ -9,7 +9,7 @@ use catalog::{
     role::{POSTGRES, acl},
 };
 use futures::{FutureExt, future::BoxFuture};
-use gateway::{Gateway, config::Startup, login};
+use gateway::{config::Startup, login};
 
 use crate::session::{LocalSession, Session};
 

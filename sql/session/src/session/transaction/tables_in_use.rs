@@ -5,7 +5,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
 };
 use ddl::PendingDdl;
-use pg::ddl::{AlterAction, Ddl, Deferral};
+use pg::ddl::{Ddl, Deferral};
 use table::{
     constraint::{exclusion::ExclusionSearch, unique::has_duplicate},
     write::Target,

@@ -14,7 +14,6 @@ use catalog::{
 };
 use ddl::database::database_copy::{self, RecordSource, Records, SourceDatabase, SourceKind};
 use futures::{FutureExt, TryStreamExt, future::BoxFuture};
-use gateway::Gateway;
 use pg::DatabaseStatement;
 use proto::KeyRange;
 

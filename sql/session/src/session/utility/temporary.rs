@@ -13,7 +13,6 @@ use catalog::{
     role::POSTGRES_OID,
 };
 use ddl::drop::Request;
-use gateway::Gateway;
 use pg::ddl::{Ddl, TableTarget, Truncate};
 use proto::wire::StoreState;
 
