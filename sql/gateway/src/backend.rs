@@ -84,6 +84,7 @@ pub struct Backend {
     /// Cancels the session's statement or terminates the session.
     pub cancel: CancelToken,
     client: ClientConnection,
+    /// When the session began, in microseconds since 1970 UTC.
     pub started_us: u64,
     /// The settings that FlareDB accepts but ignores, and about which the client has already had a notice.
     pub noted_settings: Mutex<BTreeSet<String>>,
@@ -345,6 +346,7 @@ impl Backend {
         let _ = self.secret.set(secret);
     }
 
+    /// Sets the name that `pg_stat_activity` shows. It does not change the session's setting.
     pub fn set_application_name(&self, name: &str) {
         name.clone_into(&mut self.activity.lock().application_name);
     }
@@ -391,6 +393,7 @@ impl Backend {
         }
     }
 
+    /// Returns how many notices are queued. Pass it to [`Self::truncate_notices`] to drop those that come later.
     pub fn notice_count(&self) -> usize {
         self.notices.lock().len()
     }
@@ -400,6 +403,7 @@ impl Backend {
         self.notices.lock().truncate(count);
     }
 
+    /// Empties the queue of notices for the client, and returns them oldest first.
     pub fn take_notices(&self) -> Vec<SqlError> {
         std::mem::take(&mut self.notices.lock())
     }
@@ -576,6 +580,7 @@ impl Backend {
         };
     }
 
+    /// Returns whether this session has created the temporary replication slot `name`, and not yet dropped it.
     pub fn has_temporary_slot(&self, name: &str) -> bool {
         self.activity.lock().slots.temporary.contains(name)
     }
@@ -590,6 +595,7 @@ impl Backend {
         self.activity.lock().slots.sender = Some(sender);
     }
 
+    /// Returns the session's progress for `pg_stat_replication`; `None` unless it is a WAL sender.
     pub fn sender(&self) -> Option<SenderStatus> {
         self.activity.lock().slots.sender
     }

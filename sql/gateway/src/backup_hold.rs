@@ -28,6 +28,7 @@ fn key(id: u64) -> Bytes {
     [&index_prefix(SQL_KEYSPACE, BACKUP_HOLDS, 0)[..], &id.to_be_bytes()].concat().into()
 }
 
+/// Commits a new hold and returns its id. The caller must [`renew`] it within every [`TERM`].
 pub async fn take(client: &Client) -> SqlResult<u64> {
     let txn = client.begin().await?;
     let id = txn.start_ts().0;
@@ -36,6 +37,7 @@ pub async fn take(client: &Client) -> SqlResult<u64> {
     Ok(id)
 }
 
+/// Extends the hold `id` by another [`TERM`]. Fails with 55000 if it has expired and was deleted.
 pub async fn renew(client: &Client, id: u64) -> SqlResult<()> {
     let txn = client.begin().await?;
     if txn.get(&key(id)).await?.is_none() {
@@ -46,6 +48,7 @@ pub async fn renew(client: &Client, id: u64) -> SqlResult<()> {
     Ok(commit(&txn).await.map(drop)?)
 }
 
+/// Ends the hold `id`, so that dropped tables can be deleted again. It is no error if the hold is gone.
 pub async fn release(client: &Client, id: u64) -> SqlResult<()> {
     let txn = client.begin().await?;
     txn.delete(key(id))?;

@@ -28,7 +28,9 @@ pub struct CancelToken(Arc<Shared>);
 /// Interrupts a statement on a cancel request, at `statement_timeout`, or at the memory limit.
 #[derive(Clone)]
 pub struct StatementGuard {
+    /// Signals a cancel request or the termination of the session.
     pub cancel: CancelToken,
+    /// The clock with which `deadline` is compared.
     pub clock: Arc<dyn Clock>,
     /// The time at which `statement_timeout` expires; `None` if there is no timeout.
     pub deadline: Option<Instant>,

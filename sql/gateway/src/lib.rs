@@ -174,10 +174,12 @@ impl Gateway {
         self.client_access.get_or_init(|| access);
     }
 
+    /// Returns how clients may reach and log in to this node; `None` until the server has set it.
     pub fn client_access(&self) -> Option<&ClientAccess> {
         self.client_access.get()
     }
 
+    /// Returns whether the node admits clients without a password for as long as none has been set.
     pub fn is_trusting(&self) -> bool {
         self.client_access().is_some_and(|access| access.trusts_until_password)
     }
@@ -234,6 +236,7 @@ impl Gateway {
         self.catalog.get().ok_or_else(starting_up)
     }
 
+    /// Returns the sessions of this node only.
     pub fn backends(&self) -> &Backends {
         &self.backends
     }
@@ -266,6 +269,8 @@ impl Gateway {
         }
     }
 
+    /// Registers a session and assigns its process id. `startup` includes the oid of its role. The caller must call
+    /// [`Self::leave`] when the session ends.
     pub fn enter(&self, startup: (&Startup, u32, Database), catalog: &Arc<LeasedCatalog>) -> Arc<Backend> {
         let store = self.config.client.local_store().map_or(0, |store| store.0);
         let sequences = Arc::new(Sequences::new(Arc::clone(&self.pools)));
@@ -276,12 +281,14 @@ impl Gateway {
         self.backends.enter(store, startup, sequences, self.now_us(), advisory)
     }
 
+    /// Unregisters a session that has ended: counts its times for the statistics, and stops its LISTENs.
     pub fn leave(&self, backend: &Backend) {
         backend.count_times(self.counters(), self.now_us());
         self.backends.leave(backend.pid);
         self.channels.unlisten(backend.pid, None);
     }
 
+    /// Returns the catalog snapshots that sessions with the same user and search path share.
     pub fn seen_catalogs(&self) -> &SeenCatalogs {
         &self.seen_catalogs
     }
@@ -301,6 +308,7 @@ impl Gateway {
         self.statements().retries.load(Ordering::Relaxed)
     }
 
+    /// Counts one retry of a statement for [`Self::retries`].
     pub fn count_retry(&self) {
         self.statements().retries.fetch_add(1, Ordering::Relaxed);
     }
@@ -327,6 +335,8 @@ impl Gateway {
     pub(crate) fn uses(&self) -> Vec<TableUse> {
         self.catalog.get().map(|catalog| catalog.uses()).unwrap_or_default()
     }
+
+    /// Returns the bug that the simulator has planted in this gateway. There is none outside tests.
     pub fn plant(&self) -> PlantedSlot {
         self.plant
     }
@@ -334,12 +344,18 @@ impl Gateway {
     pub fn config(&self) -> &GatewayConfig {
         &self.config
     }
+
+    /// Returns the node's KV client, which all its sessions share.
     pub fn client(&self) -> &kv::Client {
         &self.config.client
     }
+
+    /// Returns the node's cache of the table statistics that ANALYZE collects for the planner.
     pub fn statistics(&self) -> &Arc<Statistics> {
         &self.statistics
     }
+
+    /// Returns the node's cumulative activity counters, which the `pg_stat_*` views show.
     pub fn counters(&self) -> &Arc<Counters> {
         &self.counters.0
     }
@@ -347,6 +363,8 @@ impl Gateway {
     pub fn spill_space(&self, backend: &Backend) -> SpillSpace {
         self.config.spill.counted_in(Arc::clone(self.counters()), catalog::oids::database(backend.database.id))
     }
+
+    /// Returns the execution statistics of the statements that ran on this node.
     pub fn statements(&self) -> &Statements {
         &self.counters.1
     }
@@ -354,6 +372,8 @@ impl Gateway {
     pub fn garbage(&self) -> parking_lot::MutexGuard<'_, GarbageQueue> {
         self.garbage.lock()
     }
+
+    /// Returns the allocator of hidden row ids, for tables without a primary key.
     pub fn row_ids(&self) -> &RowIds {
         &self.ids.1
     }

@@ -19,6 +19,8 @@ impl Default for SeenCatalogs {
 }
 
 impl SeenCatalogs {
+    /// Returns `catalog` as it looks with the search path and role of `searched`. The result is shared with other
+    /// sessions, unless it is private to a transaction or depends on its snapshot.
     pub fn of(&self, catalog: &Arc<CatalogSnapshot>, searched: SearchPathAndRole) -> Arc<CatalogSnapshot> {
         if *catalog.searched() == searched {
             return Arc::clone(catalog);

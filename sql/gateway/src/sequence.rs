@@ -166,8 +166,11 @@ pub struct Sequences {
 /// The open transaction of a session, which owns the locks on the sequences that the session uses.
 #[derive(Clone)]
 pub struct LockOwner {
+    /// The transaction at whose end the locks are released.
     pub txn: kv::Txn,
+    /// Records the locks that the session holds, so that DDL waits for them.
     pub fence: Arc<SchemaFence>,
+    /// The gateway's table locks, where the session waits if DDL has locked a sequence.
     pub tables: Arc<TableLocks>,
 }
 

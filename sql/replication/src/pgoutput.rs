@@ -58,6 +58,7 @@ pub(crate) struct Encoder {
 }
 
 impl Encoder {
+    /// Creates an encoder that has announced no relation yet. `catalog` is the one at the start of the stream.
     pub fn new(options: OutputOptions, settings: OutputSettings, catalog: CatalogSnapshot) -> Self {
         Encoder {
             values: ValueWriter::new(settings, options.binary, catalog.clone()),

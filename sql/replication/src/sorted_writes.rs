@@ -30,6 +30,7 @@ pub(crate) struct CommitId {
 }
 
 impl CommitId {
+    /// Returns the id of the transaction that committed `change`.
     pub fn of(change: &kv::Change) -> Self {
         CommitId { commit_ts: change.commit_ts, start_ts: change.start_ts }
     }
@@ -63,6 +64,7 @@ pub(crate) struct WriteSorter {
 }
 
 impl WriteSorter {
+    /// Creates an empty sorter. Writes that do not fit in memory go to temporary files of `space`.
     pub fn new(space: &SpillSpace) -> Self {
         let (counts, sort_key, buffer) = Default::default();
         WriteSorter { sorter: Sorter::new(space, None), counts, sort_key, buffer, remaining: 0 }

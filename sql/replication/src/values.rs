@@ -78,6 +78,7 @@ pub(crate) struct ValueWriter {
 }
 
 impl ValueWriter {
+    /// Creates a writer of values in binary or text format. `catalog` provides the names of types and other objects.
     pub fn new(settings: OutputSettings, is_binary: bool, catalog: CatalogSnapshot) -> Self {
         let (names, (text, binary, buffer)) = (ObjectNames { catalog, loaded: None }, Default::default());
         ValueWriter { settings, is_binary, names, text, binary, buffer }

@@ -51,6 +51,7 @@ pub struct Column {
 }
 
 impl Index<'_> {
+    /// Returns the access method as `pg_am` names it. An index on plain columns is always `btree`.
     pub fn method_name(&self) -> &str {
         self.on_expressions.map_or("btree", |index| index.method())
     }

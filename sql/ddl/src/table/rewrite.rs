@@ -110,9 +110,13 @@ pub(crate) fn missing_value(
 
 /// The postponed ACCESS EXCLUSIVE lock of an online table rewrite. It is taken only when nearly all rows are copied.
 pub struct LateLock {
+    /// The gateway's table locks, through which the lock is requested.
     pub tables: Arc<TableLocks>,
+    /// The schema fence of the rewriting session.
     pub fence: Arc<SchemaFence>,
+    /// The transaction that will hold the lock until it ends.
     pub txn: Txn,
+    /// Who asks for the lock, and how long the request may wait.
     pub ask: TableLockRequest,
 }
 

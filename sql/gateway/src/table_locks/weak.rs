@@ -24,7 +24,9 @@ const IDLE_PAUSE: Duration = Duration::from_secs(1);
 /// A table lock request of a query or DML that is blocked by another session's strong (DDL) lock.
 #[derive(Clone, Copy, Debug)]
 pub struct WeakLockRequest {
+    /// The id of the table's descriptor, not its oid.
     pub table: u32,
+    /// The mode that the statement waits for.
     pub mode: Mode,
     /// The modes in which the transaction already holds the table.
     pub held: Modes,

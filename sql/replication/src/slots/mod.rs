@@ -61,6 +61,7 @@ pub struct SlotStatus {
     pub is_lost: bool,
     /// The age of the oldest change that the consumer may not have confirmed.
     pub lag: Duration,
+    /// The slot as it is stored. Its holder may have died since.
     pub record: Slot,
 }
 

@@ -45,6 +45,7 @@ impl Sessions {
         Ok(Sessions { answers, live_stores: stores.filter_map(|status| Some(status.store?.id)).collect() })
     }
 
+    /// Tells whether the recorded holder of `slot` still has it. A holder whose node has restarted is gone.
     pub fn presence(&self, slot: &Slot) -> Presence<'_> {
         let Some(holder) = slot.holder else { return Presence::Gone };
         match self.answers.iter().find(|(store, _)| store.0 == holder.store) {

@@ -36,6 +36,7 @@ pub struct Holder {
     /// The id of the session's gateway, which is new at each start of the node.
     #[prost(uint64, tag = "2")]
     pub gateway: u64,
+    /// The session's process id, as `pg_replication_slots.active_pid` shows it.
     #[prost(uint32, tag = "3")]
     pub pid: u32,
     /// A timestamp that tells this acquisition from others of the same session.
@@ -64,6 +65,7 @@ impl From<&OutputOptions> for ChangeSelection {
 /// A logical replication slot.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Slot {
+    /// Unique in the cluster, across all databases.
     #[prost(string, tag = "1")]
     pub name: String,
     /// A unique timestamp from the slot's creation.
@@ -81,14 +83,16 @@ pub struct Slot {
     /// A position up to which a stream had nothing to send after `confirmed`; see [`idle_position`].
     #[prost(uint64, tag = "6")]
     pub idle_until: u64,
+    /// The session that has acquired the slot and not released it. It may have died since.
     #[prost(message, optional, tag = "7")]
     pub holder: Option<Holder>,
     /// When the slot was invalidated, in milliseconds since 1970 by PD's clock; 0 while it is valid.
     #[prost(uint64, tag = "8")]
     pub invalidated_ms: u64,
-    /// The transactions and bytes that were decoded since `statistics_reset_us`.
+    /// The transactions that were decoded since `statistics_reset_us`.
     #[prost(uint64, tag = "9")]
     pub transactions: u64,
+    /// The bytes that were decoded since `statistics_reset_us`.
     #[prost(uint64, tag = "10")]
     pub bytes: u64,
     /// When the counts were reset, in microseconds since 1970; 0 for never.

@@ -36,6 +36,7 @@ pub struct Origin {
     /// From 1. The id of a dropped origin is used again.
     #[prost(uint32, tag = "1")]
     pub id: u32,
+    /// The name by which SQL functions refer to the origin: `pg_replication_origin.roname`.
     #[prost(string, tag = "2")]
     pub name: String,
     /// A timestamp of the creation, which tells the origin from earlier ones with its id.
@@ -49,6 +50,7 @@ pub struct Holder {
     /// The id of the session's gateway.
     #[prost(uint64, tag = "1")]
     pub gateway: u64,
+    /// The session's process id, as `pg_backend_pid()` returns it.
     #[prost(uint32, tag = "2")]
     pub pid: u32,
     /// The id of the store on the session's node; 0 if it has none.

@@ -54,6 +54,7 @@ pub trait Connection: Send {
 
 /// A connection to a publisher.
 pub struct Publisher {
+    /// The logged-in connection, which runs one command or stream at a time.
     pub connection: Box<dyn Connection>,
 }
 

@@ -39,6 +39,7 @@ pub struct TableState {
     /// The id of the local table, which may have been dropped since.
     #[prost(uint32, tag = "1")]
     pub table: u32,
+    /// A [`TablePhase`] as its protobuf number. The method `phase` decodes it.
     #[prost(enumeration = "TablePhase", tag = "2")]
     pub phase: i32,
     /// The first copy includes the remote transactions that committed before this LSN; 0 without a copy.
@@ -47,6 +48,7 @@ pub struct TableState {
 }
 
 impl TableState {
+    /// Creates the state of the local table with the id `table`. `copied_lsn` is 0 if it has no first copy.
     pub fn new(table: u32, phase: TablePhase, copied_lsn: u64) -> Self {
         TableState { table, phase: phase.into(), copied_lsn }
     }
@@ -60,13 +62,16 @@ impl TableState {
 /// What the workers of a subscription have reported. Times are in microseconds since 1970, and 0 if there is none.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Report {
+    /// The progress of the stream at the last report.
     #[prost(message, required, tag = "1")]
     pub activity: Activity,
     /// The last error, until a worker has got past it.
     #[prost(message, optional, tag = "2")]
     pub failure: Option<Failure>,
+    /// The number of errors while applying changes, for `pg_stat_subscription_stats`.
     #[prost(uint64, tag = "3")]
     pub apply_errors: u64,
+    /// The number of errors during first copies of tables, for `pg_stat_subscription_stats`.
     #[prost(uint64, tag = "4")]
     pub copy_errors: u64,
     /// The number of updates and deletes whose row did not exist.
@@ -109,8 +114,10 @@ pub struct Activity {
 /// An error that has stopped a worker or a table's first copy.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Failure {
+    /// The error's code of five characters, such as `23505`.
     #[prost(string, tag = "1")]
     pub sqlstate: String,
+    /// The primary message, without detail and context.
     #[prost(string, tag = "2")]
     pub message: String,
     /// Names the row, if the error is about one.
@@ -122,6 +129,7 @@ pub struct Failure {
     /// The commit LSN of the remote transaction that could not be applied; 0 for another error.
     #[prost(uint64, tag = "5")]
     pub lsn: u64,
+    /// When the error occurred, in microseconds since 1970.
     #[prost(uint64, tag = "6")]
     pub time_us: u64,
     /// Whether the error is expected to go away by itself, as a lost connection is.

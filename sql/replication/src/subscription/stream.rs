@@ -23,38 +23,55 @@ const RESTART_IDENTITY: u8 = 2;
 /// A published table, as its last Relation message has described it.
 #[derive(Debug, PartialEq, Eq)]
 pub struct RemoteRelation {
+    /// The table's oid on the publisher, by which later messages refer to it.
     pub id: u32,
+    /// The schema on the publisher, unquoted. The local table must be in a schema of the same name.
     pub schema: String,
+    /// The name on the publisher, unquoted.
     pub name: String,
     /// True for REPLICA IDENTITY FULL.
     pub has_full_identity: bool,
+    /// The published columns, in the order of a tuple's values.
     pub columns: Vec<ColumnInfo>,
 }
 
 /// An inserted, updated or deleted row. Each tuple has one value for each of the relation's columns.
 #[derive(Debug)]
 pub struct RowChange {
+    /// Whether the row was inserted, updated or deleted.
     pub operation: Operation,
+    /// The table as it was described when the change arrived.
     pub relation: Arc<RemoteRelation>,
     /// The old row or its key. An update that keeps the key may have none.
     pub old: Option<Vec<ColumnData>>,
+    /// The row after an insert or update; `None` for a delete.
     pub new: Option<Vec<ColumnData>>,
 }
 
 /// A change in a remote transaction.
 #[derive(Debug)]
 pub enum Change {
+    /// An INSERT, UPDATE or DELETE of one row.
     Row(RowChange),
-    Truncate { relations: Vec<Arc<RemoteRelation>>, restarts_identity: bool },
+    /// One TRUNCATE statement.
+    Truncate {
+        /// The published tables that it emptied, including those reached by CASCADE.
+        relations: Vec<Arc<RemoteRelation>>,
+        /// True for RESTART IDENTITY.
+        restarts_identity: bool,
+    },
 }
 
 /// A remote transaction, or a part of a large one.
 #[derive(Debug)]
 pub struct RemoteTransaction {
+    /// The transaction's id on the publisher.
     pub xid: u32,
+    /// The position of the commit record in the publisher's log.
     pub commit_lsn: Lsn,
     /// The commit time by the publisher's clock, in microseconds since 1970.
     pub commit_us: u64,
+    /// The changes in the order in which the publisher sent them.
     pub changes: Vec<Change>,
     /// Whether earlier changes have come in parts of their own.
     pub is_continued: bool,
