@@ -6,7 +6,7 @@ use std::{env, process::Command};
 /// LLD.
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
-    let is = |name: &str, value: &str| env::var(name).is_ok_and(|said| said == value);
+    let is = |name: &str, value: &str| env::var(name).is_ok_and(|flag_value| flag_value == value);
     let is_native = ["HOST", "TARGET"].iter().all(|name| is(name, "x86_64-unknown-linux-gnu"));
     if !is("PROFILE", "release") || !is_native || env::var_os("RUSTUP_TOOLCHAIN").is_none() {
         return;

@@ -95,8 +95,8 @@ impl<'a> From<&'a SnapshotHead> for ClaimedRoute<'a> {
 }
 
 /// Returns the reason to refuse Raft traffic that names another cluster, another receiver or the wrong data directory.
-pub fn refusal<'a>(me: &Sender, book: &AddressBook, said: impl Into<ClaimedRoute<'a>>) -> Option<String> {
-    let ClaimedRoute { cluster, from, uuid, to } = said.into();
+pub fn refusal<'a>(me: &Sender, book: &AddressBook, route: impl Into<ClaimedRoute<'a>>) -> Option<String> {
+    let ClaimedRoute { cluster, from, uuid, to } = route.into();
     if cluster != me.cluster.0 {
         return Some(format!("Raft frame of cluster {cluster:x}, this node belongs to {:x}", me.cluster.0));
     }

@@ -189,7 +189,7 @@ impl Membership {
         if let Some(store) = self.store() {
             return Ok(FoundingOutcome::As(store));
         }
-        let (mut said, mut rounds) = (String::new(), 0);
+        let (mut last_message, mut rounds) = (String::new(), 0);
         loop {
             let answers = self.ask_all(rpc, clock, Vec::new()).await;
             let reason = match self.decide(&answers)? {
@@ -202,9 +202,9 @@ impl Membership {
                 }
             };
             rounds += 1;
-            if said != reason || rounds % REPEAT_REASON_ROUNDS == 0 {
+            if last_message != reason || rounds % REPEAT_REASON_ROUNDS == 0 {
                 tracing::info!(address = self.address, reason, "founding waits");
-                said = reason;
+                last_message = reason;
             }
             clock.sleep(ROUND).await;
         }

@@ -634,9 +634,9 @@ impl Node {
         let Some(running) = self.running.get() else {
             return refuse(RegionError::region_not_found(PD_REGION));
         };
-        let said = ClusterId(request.header.as_ref().map_or(0, |h| h.cluster_id));
-        if said != running.cluster {
-            return refuse(RegionError::cluster_mismatch(running.cluster, said));
+        let cluster_id = ClusterId(request.header.as_ref().map_or(0, |h| h.cluster_id));
+        if cluster_id != running.cluster {
+            return refuse(RegionError::cluster_mismatch(running.cluster, cluster_id));
         }
         running.role.call(request).await
     }

@@ -312,14 +312,14 @@ impl Cluster {
 
     fn is_stale(&self, new: &RegionView) -> bool {
         if let Some(old) = self.regions.get(&new.region.id) {
-            let (known, said) = (old.region.epoch, new.region.epoch);
-            if said.version < known.version || said.conf_ver < known.conf_ver {
+            let (known, reported_epoch) = (old.region.epoch, new.region.epoch);
+            if reported_epoch.version < known.version || reported_epoch.conf_ver < known.conf_ver {
                 return true;
             }
             // Within one epoch and term, a report without a leader never replaces a report with one. If the leader has
             // really stepped down, PD learns that when its store next lists all the regions that it leads.
             let age = |v: &RegionView| (v.term, v.leader.is_some());
-            if known == said && age(new) < age(old) {
+            if known == reported_epoch && age(new) < age(old) {
                 return true;
             }
         }

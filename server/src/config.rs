@@ -407,7 +407,7 @@ mod tests {
 
     #[test]
     fn what_cannot_be_is_said_with_the_flag() {
-        for (toml, said) in [
+        for (toml, expected_message) in [
             ("listen = '0.0.0.0:1'", "--insecure"),
             ("listen = '0.0.0.0:1'\ninsecure = true", "--advertise"),
             ("sql-listen = 'nowhere'", "--sql-listen"),
@@ -426,7 +426,7 @@ mod tests {
             ("sql-tls-key = 'k'", "--sql-tls-cert"),
             ("sql-tls-required = true", "--sql-tls-cert"),
         ] {
-            assert!(settle(toml).unwrap_err().contains(said), "{toml}");
+            assert!(settle(toml).unwrap_err().contains(expected_message), "{toml}");
         }
         assert!(settle("listen = '0.0.0.0:1'\ninsecure = true\nadvertise = 'db1:1'").is_ok());
         assert!(StartOptions::default().settle().unwrap_err().to_string().contains("--data-dir"));

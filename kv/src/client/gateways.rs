@@ -93,8 +93,9 @@ impl Client {
         let stores = self.inner.pd.stores().await?.into_iter().filter_map(|status| status.store);
         let members: Vec<_> = stores.filter(|store| store.state() != StoreState::Removed).collect();
         let answers = self.ask_all(kv_request::Body::Outlive(OutliveRequest {})).await?;
-        let said = |store: &Store| answers.iter().any(|(id, answer)| id.0 == store.id && is_outlived(answer));
-        Ok(members.iter().all(said))
+        let reports_outlived =
+            |store: &Store| answers.iter().any(|(id, answer)| id.0 == store.id && is_outlived(answer));
+        Ok(members.iter().all(reports_outlived))
     }
 
     /// Returns the SQL sessions and their table use for each node that answers.

@@ -266,11 +266,11 @@ impl Heartbeat {
                 }
                 let request = self.request(now, &due, &look.replicas, cpu.percent(now, (self.drivers.cpu)()));
                 let (asked, answer) = (self.clock.now(), self.pd.heartbeat(request).await);
-                let said = match &answer {
+                let refusal_text = match &answer {
                     Ok(answer) => answer.refusal.clone(),
                     Err(reason) => reason.clone(),
                 };
-                self.report_trouble(&mut trouble, said);
+                self.report_trouble(&mut trouble, refusal_text);
                 let Ok(answer) = answer else {
                     self.clock.sleep(RETRY).await;
                     continue;

@@ -70,26 +70,26 @@ impl Verifier {
             0 => self.begin(id).await?,
             mark => (mark, region_of(&self.find(id).await?)?),
         };
-        let mut said = BTreeMap::<StoreId, HashReply>::new();
+        let mut replies = BTreeMap::<StoreId, HashReply>::new();
         loop {
             for peer in region.peers.clone() {
-                if !matches!(said.get(&peer.store), Some(Ok(Some(_)))) {
-                    said.insert(peer.store, self.ask(peer.store, id, mark, false).await);
+                if !matches!(replies.get(&peer.store), Some(Ok(Some(_)))) {
+                    replies.insert(peer.store, self.ask(peer.store, id, mark, false).await);
                 }
             }
             // The region's membership may have changed since it was looked up. Use the peers as of the hashed log
             // index, which each replica reports with its hash.
-            let marked = said.values().find_map(|s| s.as_ref().ok()?.as_ref()?.region.clone());
+            let marked = replies.values().find_map(|s| s.as_ref().ok()?.as_ref()?.region.clone());
             if let Some(marked) = marked.and_then(|r| Region::try_from(r).ok())
                 && marked.peers != region.peers
             {
-                said.retain(|store, _| marked.peer_on(*store).is_some());
+                replies.retain(|store, _| marked.peer_on(*store).is_some());
                 region = marked;
                 continue;
             }
-            let waits = said.values().any(|s| matches!(s, Ok(None)));
+            let waits = replies.values().any(|s| matches!(s, Ok(None)));
             if !waits || self.clock.now() >= end {
-                return Ok(self.judge(mark, &region, said).await);
+                return Ok(self.judge(mark, &region, replies).await);
             }
             self.clock.sleep(LOOK_AGAIN).await;
         }
@@ -146,10 +146,11 @@ impl Verifier {
         }
     }
 
-    async fn judge(&self, mark: u64, region: &Region, said: BTreeMap<StoreId, HashReply>) -> VerifyRegionResponse {
-        let replicas = said.iter().map(|(store, said)| verdict(*store, said)).collect::<Vec<_>>();
-        let ended = !said.values().any(|s| matches!(s, Ok(None)));
-        let hashes: BTreeMap<_, _> = said.into_iter().filter_map(|(store, said)| Some((store, said.ok()??))).collect();
+    async fn judge(&self, mark: u64, region: &Region, replies: BTreeMap<StoreId, HashReply>) -> VerifyRegionResponse {
+        let replicas = replies.iter().map(|(store, reply)| verdict(*store, reply)).collect::<Vec<_>>();
+        let ended = !replies.values().any(|s| matches!(s, Ok(None)));
+        let hashes: BTreeMap<_, _> =
+            replies.into_iter().filter_map(|(store, reply)| Some((store, reply.ok()??))).collect();
         let mut differences = Vec::new();
         if let Some(usual) = most_alike(&hashes) {
             for store in hashes.keys().filter(|store| !alike(&hashes[*store], &hashes[&usual])) {
@@ -202,8 +203,8 @@ fn region_of(status: &RegionStatus) -> Result<Region, PdError> {
     Region::try_from(region).map_err(|e| PdError::Unavailable(format!("PD's answer: {e}")))
 }
 
-fn verdict(store: StoreId, said: &HashReply) -> ReplicaVerdict {
-    let (hash, trouble) = match said {
+fn verdict(store: StoreId, reply: &HashReply) -> ReplicaVerdict {
+    let (hash, trouble) = match reply {
         Ok(Some(hash)) => (Some(hash), String::new()),
         Ok(None) => (None, "it has not applied the mark, or got past it by a snapshot or a restart".into()),
         Err(reason) => (None, reason.clone()),

@@ -20,8 +20,8 @@ async fn one_address_founds_alone() {
 async fn unequal_lists_are_refused_with_the_reason() {
     let net = Net::default();
     let _right = Host::open(&net, "a", "a,b,c", Disk::default(), 0);
-    let said = reason(Host::start(&net, "b", "a,b", Disk::default()).await);
-    assert!(said.contains("[a,b,c]") && said.contains("[a,b]"), "{said}");
+    let message = reason(Host::start(&net, "b", "a,b", Disk::default()).await);
+    assert!(message.contains("[a,b,c]") && message.contains("[a,b]"), "{message}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -29,8 +29,8 @@ async fn both_sides_of_unequal_lists_stop() {
     let net = Net::default();
     let (a, b) =
         tokio::join!(Host::start(&net, "a", "a,b,c", Disk::default()), Host::start(&net, "b", "a,b", Disk::default()));
-    for said in [reason(a), reason(b)] {
-        assert!(said.contains("[a,b,c]") && said.contains("[a,b]"), "{said}");
+    for message in [reason(a), reason(b)] {
+        assert!(message.contains("[a,b,c]") && message.contains("[a,b]"), "{message}");
     }
 }
 
@@ -63,8 +63,8 @@ async fn a_directory_of_another_cluster_is_found_out() {
     ready(&hosts[0]).await;
     let stray = Host::open(&net, "x", "a,x", disk, 0);
     stray.node.start().await.expect("it has a cluster of its own");
-    let said = tokio::time::timeout(PATIENCE, stray.node.must_end()).await.expect("it finds out");
-    assert!(said.contains("belongs to cluster"), "{said}");
+    let message = tokio::time::timeout(PATIENCE, stray.node.must_end()).await.expect("it finds out");
+    assert!(message.contains("belongs to cluster"), "{message}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

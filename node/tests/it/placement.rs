@@ -154,19 +154,19 @@ async fn what_makes_no_sense_is_refused_with_the_reason() {
         (lead(2, 9), "no store 9"),
         (lead(99, 1), "no region 99"),
     ] {
-        let said = refused(host, kind).await;
-        assert!(said.contains(reason), "{said}, not {reason}");
+        let message = refused(host, kind).await;
+        assert!(message.contains(reason), "{message}, not {reason}");
     }
     let old = PlanRequest { kind: Some(split(2, vec![])), epoch: Some(RegionEpoch { conf_ver: 7, version: 7 }) };
-    let Err(PdError::Refused(said)) = host.node.pd_client().plan(old).await else { panic!("not refused") };
-    assert!(said.contains("at epoch 1/1 now, not 7/7"), "{said}");
+    let Err(PdError::Refused(message)) = host.node.pd_client().plan(old).await else { panic!("not refused") };
+    assert!(message.contains("at epoch 1/1 now, not 7/7"), "{message}");
     let change = async |store_id, change: StoreChange| {
         let request = StoreChangeRequest { store_id, change: change as i32 };
         host.node.pd_client().change_store(request).await.map_err(|e| e.to_string())
     };
-    let said = change(2, StoreChange::Drain).await.expect_err("nowhere to go");
-    assert!(said.contains("2 stores would be left for regions of 3 replicas"), "{said}");
-    let said = change(2, StoreChange::Remove).await.expect_err("has replicas");
-    assert!(said.contains("4 regions have replicas on store 2"), "{said}");
+    let message = change(2, StoreChange::Drain).await.expect_err("nowhere to go");
+    assert!(message.contains("2 stores would be left for regions of 3 replicas"), "{message}");
+    let message = change(2, StoreChange::Remove).await.expect_err("has replicas");
+    assert!(message.contains("4 regions have replicas on store 2"), "{message}");
     assert!(change(9, StoreChange::Drain).await.expect_err("unknown").contains("no store 9"));
 }

@@ -34,11 +34,12 @@ pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     });
     let (after, _, from, to) = moves.min()?;
     let steps = placement::replace(survey, view, &[to], &[from])?;
-    let said = |pairs: &[usize]| {
+    let describe_pairs = |pairs: &[usize]| {
         let named = survey.rules.spread_over.iter().zip(pairs).filter(|(_, n)| **n > 0);
         let list: Vec<_> = named.map(|(label, n)| format!("{n} in one {label}")).collect();
         if list.is_empty() { "none together".to_string() } else { list.join(", ") }
     };
-    let reason = format!("pairs of replicas: {}; from {from} to {to}: {}", said(&now), said(&after));
+    let reason =
+        format!("pairs of replicas: {}; from {from} to {to}: {}", describe_pairs(&now), describe_pairs(&after));
     Some(plan(view, Kind::Repair, "zone-spread", steps, reason))
 }

@@ -108,11 +108,11 @@ impl PlanScript {
 
     fn round(&mut self) -> Output {
         let plans = self.plans();
-        let said = plans.iter().map(say).collect();
+        let descriptions = plans.iter().map(say).collect();
         for plan in plans {
             self.admit(plan)?;
         }
-        Ok(said)
+        Ok(descriptions)
     }
 
     /// Executes the next step of every operator whose leader's store is not silent, and reports the results to PD.

@@ -15,7 +15,7 @@ impl Service {
         now: ClockReading,
         request: HeartbeatRequest,
     ) -> Result<HeartbeatResponse, MetaError> {
-        let store = StoreId(said_by(&request).map_or(0, |s| s.id));
+        let store = StoreId(reported_store_of(&request).map_or(0, |s| s.id));
         let removed = self.was_removed(&request);
         let (refusal, stale, safe_point) = match self.heartbeat_refusal(&request) {
             Some(reason) => (reason, vec![], None),
@@ -60,7 +60,7 @@ impl Service {
         now: ClockReading,
         request: &HeartbeatRequest,
     ) -> Result<Option<HeartbeatResponse>, MetaError> {
-        let store = StoreId(said_by(request).map_or(0, |s| s.id));
+        let store = StoreId(reported_store_of(request).map_or(0, |s| s.id));
         let due = {
             let state = self.state.lock();
             state.operators.has_steps_for(now, store, &state.cluster)
@@ -96,51 +96,55 @@ impl Service {
                 request.cluster_id, self.settings.cluster.0
             ));
         }
-        let Some(said) = said_by(request) else { return Some("a heartbeat without its store".into()) };
+        let Some(reported_store) = reported_store_of(request) else {
+            return Some("a heartbeat without its store".into());
+        };
         let state = self.state.lock();
-        match state.cluster.store(StoreId(said.id)) {
-            None => Some(format!("store {} is not registered in this cluster", said.id)),
-            Some(known) if known.uuid != said.uuid => Some(format!(
+        match state.cluster.store(StoreId(reported_store.id)) {
+            None => Some(format!("store {} is not registered in this cluster", reported_store.id)),
+            Some(known) if known.uuid != reported_store.uuid => Some(format!(
                 "store {} has another data directory: its UUID does not match the registered one",
-                said.id
+                reported_store.id
             )),
             Some(known) if known.state() == proto::wire::StoreState::Removed => {
-                Some(format!("store {} was removed from the cluster", said.id))
+                Some(format!("store {} was removed from the cluster", reported_store.id))
             }
-            Some(_) => said.reported_build().check(state.version).err(),
+            Some(_) => reported_store.reported_build().check(state.version).err(),
         }
     }
 
     /// Returns whether the heartbeat comes from a store that an administrator has removed.
     fn was_removed(&self, request: &HeartbeatRequest) -> bool {
-        let Some(said) = said_by(request).filter(|_| request.cluster_id == self.settings.cluster.0) else {
+        let Some(reported_store) = reported_store_of(request).filter(|_| request.cluster_id == self.settings.cluster.0)
+        else {
             return false;
         };
         let state = self.state.lock();
-        let known = state.cluster.store(StoreId(said.id)).filter(|known| known.uuid == said.uuid);
+        let known = state.cluster.store(StoreId(reported_store.id)).filter(|known| known.uuid == reported_store.uuid);
         known.is_some_and(|known| known.state() == proto::wire::StoreState::Removed)
     }
 
     /// Persists the store's record if the heartbeat shows new addresses, labels or a new boot id.
     async fn follow_record(&self, request: &HeartbeatRequest) -> Result<(), MetaError> {
-        let Some(said) = said_by(request) else { return Ok(()) };
+        let Some(reported_store) = reported_store_of(request) else { return Ok(()) };
         let moved = |known: &Store| {
             // A store that was given up returns only if it starts again with its files, not by a delayed heartbeat.
             let is_replaced = known.state() == proto::wire::StoreState::Down;
             let new = Store {
-                address: said.address.clone(),
-                sql_address: said.sql_address.clone(),
-                http_address: said.http_address.clone(),
-                labels: said.labels.clone(),
-                boot_id: said.boot_id,
-                build: said.build.clone(),
-                synced_version: said.synced_version,
+                address: reported_store.address.clone(),
+                sql_address: reported_store.sql_address.clone(),
+                http_address: reported_store.http_address.clone(),
+                labels: reported_store.labels.clone(),
+                boot_id: reported_store.boot_id,
+                build: reported_store.build.clone(),
+                synced_version: reported_store.synced_version,
                 state: if is_replaced { proto::wire::StoreState::Up as i32 } else { known.state },
                 ..known.clone()
             };
-            (said.boot_id >= known.boot_id.saturating_add(u64::from(is_replaced)) && new != *known).then_some(new)
+            (reported_store.boot_id >= known.boot_id.saturating_add(u64::from(is_replaced)) && new != *known)
+                .then_some(new)
         };
-        let look = || self.state.lock().cluster.store(StoreId(said.id)).and_then(moved);
+        let look = || self.state.lock().cluster.store(StoreId(reported_store.id)).and_then(moved);
         if look().is_none() {
             return Ok(());
         }
@@ -209,6 +213,6 @@ fn without(cluster: &Cluster, replica: &StaleReplica) -> Option<proto::wire::Reg
 }
 
 /// Returns the description of the sending store that the heartbeat contains.
-fn said_by(request: &HeartbeatRequest) -> Option<&Store> {
+fn reported_store_of(request: &HeartbeatRequest) -> Option<&Store> {
     request.store.as_ref()?.store.as_ref()
 }

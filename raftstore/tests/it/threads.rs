@@ -311,19 +311,19 @@ const MARK_PATIENCE: Duration = Duration::from_secs(10);
 async fn verified(cluster: &Cluster, region: &Region, id: u64) -> Vec<Arc<MerkleTree>> {
     for id in (id * MARKS..).take(MARKS as usize) {
         cluster.leader(region.id).await.mark(&target(region), id).await.unwrap();
-        if let Ok(trees) = tokio::time::timeout(MARK_PATIENCE, said_to(cluster, region, id)).await {
+        if let Ok(trees) = tokio::time::timeout(MARK_PATIENCE, merkle_trees(cluster, region, id)).await {
             return trees;
         }
     }
     panic!("no mark of {MARKS} was answered by all");
 }
 
-async fn said_to(cluster: &Cluster, region: &Region, id: u64) -> Vec<Arc<MerkleTree>> {
+async fn merkle_trees(cluster: &Cluster, region: &Region, id: u64) -> Vec<Arc<MerkleTree>> {
     loop {
-        let said: Vec<_> = cluster.handles.iter().filter_map(|handle| handle.verified(region.id, id)).collect();
-        if said.len() == cluster.handles.len() {
-            assert!(said.iter().all(|v| (v.index, &v.region) == (said[0].index, &said[0].region)));
-            return said.into_iter().map(|v| v.tree.expect("it is hashed")).collect();
+        let trees: Vec<_> = cluster.handles.iter().filter_map(|handle| handle.verified(region.id, id)).collect();
+        if trees.len() == cluster.handles.len() {
+            assert!(trees.iter().all(|v| (v.index, &v.region) == (trees[0].index, &trees[0].region)));
+            return trees.into_iter().map(|v| v.tree.expect("it is hashed")).collect();
         }
         tokio::task::yield_now().await;
     }

@@ -169,7 +169,7 @@ impl Scheduler {
 
     async fn nodes(&self, channels: &Channels) -> anyhow::Result<Nodes> {
         let mut admin = AdminClient::new(channels.to(&self.address.as_str().into())?);
-        let status = admin.cluster_status(ClusterStatusRequest {}).await.map_err(tools::remote::said)?;
+        let status = admin.cluster_status(ClusterStatusRequest {}).await.map_err(tools::remote::describe_status)?;
         Nodes::new(channels, &self.address, status.get_ref())
     }
 

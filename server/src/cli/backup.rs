@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use syntax::AsOfTime;
 use tools::{
     output::{Output, Table},
-    remote::{EndpointOptions, said},
+    remote::{EndpointOptions, describe_status},
 };
 
 const COLUMNS: [&str; 5] = ["id", "snapshot_at", "files", "keys", "bytes"];
@@ -173,7 +173,7 @@ async fn nodes(remote: &EndpointOptions) -> anyhow::Result<Nodes> {
     let channel = channels.to(&remote.endpoint.as_str().into()).context("--endpoint is not HOST:PORT")?;
     match AdminClient::new(channel).cluster_status(ClusterStatusRequest {}).await {
         Ok(status) => Nodes::new(&channels, &remote.endpoint, status.get_ref()),
-        Err(status) => Err(remote.explain(said(status)).await),
+        Err(status) => Err(remote.explain(describe_status(status)).await),
     }
 }
 

@@ -82,8 +82,9 @@ impl Backend<'_> {
             (b'n', object.constraint.as_deref()),
             (b'R', routine(report)),
         ];
-        let said = fields.into_iter().filter_map(|(field, value)| Some((field, value.filter(|v| !v.is_empty())?)));
-        let fields = said.map(|(field, value)| (field, text(value))).collect();
+        let present_fields =
+            fields.into_iter().filter_map(|(field, value)| Some((field, value.filter(|v| !v.is_empty())?)));
+        let fields = present_fields.map(|(field, value)| (field, text(value))).collect();
         match report.severity {
             Severity::Error | Severity::Fatal => self.message(ErrorResponse::new(fields)),
             _ => self.message(NoticeResponse::new(fields)),

@@ -185,8 +185,8 @@ fn status(error: PdError) -> Status {
 #[async_trait]
 impl Admin for Services {
     async fn cluster_status(&self, _: Request<ClusterStatusRequest>) -> Answer<ClusterStatusResponse> {
-        let said = self.pd()?.cluster_status().await.map_err(status)?;
-        Ok(Response::new(ClusterStatusResponse { serves_sql: self.gateway().is_ok(), ..said }))
+        let pd_status = self.pd()?.cluster_status().await.map_err(status)?;
+        Ok(Response::new(ClusterStatusResponse { serves_sql: self.gateway().is_ok(), ..pd_status }))
     }
     async fn list_stores(&self, _: Request<GetStoresRequest>) -> Answer<GetStoresResponse> {
         Ok(Response::new(GetStoresResponse { stores: self.pd()?.stores().await.map_err(status)? }))

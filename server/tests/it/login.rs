@@ -49,8 +49,8 @@ async fn who_knows_the_password_has_a_session() {
     assert_eq!(log_in("ann", "pencil"), Ok("ann".to_owned()));
     assert_eq!(log_in("postgres", "crayon"), Ok("postgres".to_owned()));
     let refused = |user, password, reason: &str| {
-        let said = log_in(user, password).expect_err("nobody is let in");
-        assert!(said.ends_with(reason), "{user}, {password}: {said}");
+        let error = log_in(user, password).expect_err("nobody is let in");
+        assert!(error.ends_with(reason), "{user}, {password}: {error}");
     };
     let failed = |user, password| refused(user, password, &format!("failed for user \"{user}\""));
     failed("ann", "Pencil");
@@ -123,7 +123,7 @@ async fn nothing_is_done_for_who_does_not_answer() {
     let sasl =
         |method: &[u8], data: &[u8]| frame(b'p', &[method, b"\0", &(data.len() as u32).to_be_bytes(), data].concat());
     let first = sasl(b"SCRAM-SHA-256", b"n,,n=,r=abc");
-    for (said, answer) in [
+    for (sent_bytes, answer) in [
         (query("SELECT 1"), "RE"),
         (b"Q\x03\0\0\0".to_vec(), "RE"),
         (frame(b'p', b""), "RE"),
@@ -138,10 +138,10 @@ async fn nothing_is_done_for_who_does_not_answer() {
     ] {
         let mut client = port.socket().await;
         client.startup(&[("user", "ann")]).await;
-        client.send(&said).await;
+        client.send(&sent_bytes).await;
         let messages = client.until_closed().await;
-        assert_eq!(kinds(&messages), answer, "{said:?}: {messages:?}");
-        assert_eq!(messages.last().expect("a reason").sqlstate(), "08P01", "{said:?}");
+        assert_eq!(kinds(&messages), answer, "{sent_bytes:?}: {messages:?}");
+        assert_eq!(messages.last().expect("a reason").sqlstate(), "08P01", "{sent_bytes:?}");
     }
 }
 

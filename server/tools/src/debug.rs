@@ -21,7 +21,7 @@ use tonic::transport::Channel;
 use crate::{
     ctl,
     output::Output,
-    remote::{EndpointOptions, said},
+    remote::{EndpointOptions, describe_status},
 };
 
 /// The timeout of one call to a node. It is long enough for the node to report by itself that it cannot reach PD. Calls
@@ -72,8 +72,9 @@ pub async fn run(options: DebugOptions) -> anyhow::Result<String> {
             vec![("endpoint".to_owned(), remote.endpoint.clone())]
         }
     };
-    let diagnose =
-        async |address: &str| anyhow::Ok(connect(address)?.diagnose(DiagnoseRequest {}).await.map_err(said)?);
+    let diagnose = async |address: &str| {
+        anyhow::Ok(connect(address)?.diagnose(DiagnoseRequest {}).await.map_err(describe_status)?)
+    };
     for ((name, address), answer) in nodes.iter().zip(join_all(nodes.iter().map(|(_, at)| diagnose(at))).await) {
         match answer {
             Ok(answer) => {
@@ -94,10 +95,10 @@ impl Bundle {
     /// Adds PD's lists of stores, regions and operators to the debug bundle. Returns the cluster's current stores, each
     /// as (name of its folder in the bundle, gRPC address).
     async fn add_cluster(&mut self, client: &mut AdminClient<Channel>) -> anyhow::Result<Vec<(String, String)>> {
-        let status = client.cluster_status(ClusterStatusRequest {}).await.map_err(said)?.into_inner();
+        let status = client.cluster_status(ClusterStatusRequest {}).await.map_err(describe_status)?.into_inner();
         let regions = ctl::region::scan(client, KeyRange::default()).await?;
         let request = OperatorsRequest { finished: true, ..OperatorsRequest::default() };
-        let operators = client.list_operators(request).await.map_err(said)?.into_inner().operators;
+        let operators = client.list_operators(request).await.map_err(describe_status)?.into_inner().operators;
         let files = [
             ("status", ctl::cluster::status_table(&status).render_one(Output::Json)),
             ("stores", ctl::store::stores_table(&status.stores).render(Output::Json)),

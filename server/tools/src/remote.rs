@@ -42,7 +42,7 @@ pub struct EndpointOptions {
 struct NoAnswer(String);
 
 /// Converts a gRPC status into a one-line error for the user.
-pub fn said(status: Status) -> anyhow::Error {
+pub fn describe_status(status: Status) -> anyhow::Error {
     match std::error::Error::source(&status) {
         _ if was_never_sent(&status) => NoAnswer(format!("no node answers there ({})", reason(&status))).into(),
         Some(_) => NoAnswer(reason(&status)).into(),

@@ -94,8 +94,9 @@ impl ObjectDescriptor {
         further: Option<(&str, &SessionSnapshot)>,
         [old, new]: [&AnalyzerCatalog; 2],
     ) -> SqlResult<BoundObject> {
-        let facts = SessionSnapshot { schemas: self.statement_path().to_vec(), ..SessionSnapshot::default() };
-        let statements = self.statements.iter().map(|text| (text.as_str(), &facts)).chain(further);
+        let session_snapshot =
+            SessionSnapshot { schemas: self.statement_path().to_vec(), ..SessionSnapshot::default() };
+        let statements = self.statements.iter().map(|text| (text.as_str(), &session_snapshot)).chain(further);
         Ok(old.bind_object(self.id, &Vec::from_iter(statements), new, mode)?)
     }
 
@@ -111,12 +112,17 @@ impl CatalogSnapshot {
     /// Rewrites a new expression of `table`, such as a default, so that its meaning no longer depends on the search
     /// path or other session settings. The table need not be in the catalog yet. Fails if the expression cannot be
     /// analysed.
-    pub fn bind(&self, table: &TableDescriptor, text: (TextKind, &str), facts: &SessionSnapshot) -> SqlResult<String> {
+    pub fn bind(
+        &self,
+        table: &TableDescriptor,
+        text: (TextKind, &str),
+        session_snapshot: &SessionSnapshot,
+    ) -> SqlResult<String> {
         let (mut catalog, mut bare) = (self.clone(), table.without_expressions());
         bare.family = self.by_id(table.id).map(|known| known.family.clone()).unwrap_or_default();
         catalog.put(Arc::new(bare));
         let names = analyzer_catalog::for_text(text, table.id, &catalog)?;
-        Ok(names.bind_text(Some(table.id), text, facts, &names)?)
+        Ok(names.bind_text(Some(table.id), text, session_snapshot, &names)?)
     }
 
     /// Verifies that rewriting the names in the definition of object `id` has preserved its meaning. Analyses the
@@ -210,9 +216,9 @@ impl CatalogSnapshot {
     /// Returns the catalog change that upgrades one object from an older FlareDB version, so that the names in its
     /// definition no longer depend on the search path. Fails if the rewritten definition does not pass validation.
     fn upgraded_object(&self, old: &ObjectDescriptor, now: &SessionSnapshot) -> SqlResult<CatalogChanges> {
-        let (names, facts) =
+        let (names, session_snapshot) =
             (analyzer_catalog::about(old.id, self)?, SessionSnapshot { schemas: old.path.clone(), ..now.clone() });
-        let statements = Vec::from_iter(old.statements.iter().map(|text| (text.as_str(), &facts)));
+        let statements = Vec::from_iter(old.statements.iter().map(|text| (text.as_str(), &session_snapshot)));
         let bound = names.bind_object(old.id, &statements, &names, RenameMode::References)?;
         let new = Arc::new(ObjectDescriptor { version: old.version + 1, ..old.with_bound(&bound) });
         let namesakes = self.namesakes(&new).chain([old.id]).collect();

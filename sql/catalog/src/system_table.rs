@@ -61,22 +61,22 @@ impl SystemTable {
     }
 
     /// Adds a row from (column name, value) pairs. The other columns are NULL.
-    pub fn push(&mut self, said: &[(&str, Datum)]) {
+    pub fn push(&mut self, column_values: &[(&str, Datum)]) {
         self.rows.push(vec![Value::Null; self.columns.len()]);
-        self.amend(said);
+        self.amend(column_values);
     }
 
     /// Adds a copy of the row `model`, and sets the named columns of it.
-    pub fn push_like(&mut self, model: &[Value], said: &[(&str, Datum)]) {
+    pub fn push_like(&mut self, model: &[Value], column_values: &[(&str, Datum)]) {
         self.rows.push(model.to_vec());
-        self.amend(said);
+        self.amend(column_values);
     }
 
     /// Sets the named columns of the row that was added last.
-    pub fn amend(&mut self, said: &[(&str, Datum)]) {
+    pub fn amend(&mut self, column_values: &[(&str, Datum)]) {
         self.indexes.take();
         let Some(mut row) = self.rows.pop() else { return };
-        for (name, datum) in said {
+        for (name, datum) in column_values {
             let place = self.place(name);
             debug_assert!(place.is_some(), "there is no column {name}");
             let Some(at) = place else { continue };

@@ -118,7 +118,7 @@ impl BlockPlan {
         if let Some((_, plan)) = self.last.lock().as_ref().filter(|(known, _)| *known == arguments) {
             return Ok(plan.clone());
         }
-        let bound = binder::bind(&self.block, &input.arguments, &input.facts)?;
+        let bound = binder::bind(&self.block, &input.arguments, &input.session_snapshot)?;
         let plan = (Arc::new(OptimizedPlan::new(bound.plan).map_err(from_datafusion)?), bound.column_types);
         if !bound.reads_settings {
             *self.last.lock() = Some((arguments, plan.clone()));

@@ -48,7 +48,8 @@ pub fn find(catalog: &CatalogSnapshot, commented: &CommentTarget) -> SqlResult<O
 pub fn put(pending: &mut PendingDdl, id: u32, (subject, holder): (Address, Securable), text: String) -> SqlResult<()> {
     let (catalog, relation) = (Arc::clone(&pending.catalog), pg::oids::id_of(holder.oid));
     catalog.check_owner(&holder)?;
-    let is_older = |note: &&Object| read_note(&catalog, note).is_some_and(|said| said.subject == subject);
+    let is_older =
+        |note: &&Object| read_note(&catalog, note).is_some_and(|stored_comment| stored_comment.subject == subject);
     let older = match relation {
         Some(relation) => catalog.users_of(relation).find(is_older),
         None => catalog.of_kind(ObjectKind::Note).find(is_older),

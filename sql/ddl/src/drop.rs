@@ -50,31 +50,35 @@ impl Request {
     /// Parses a DROP statement and resolves its names. Fails with 42501 unless the user may drop those objects.
     pub fn read(catalog: &CatalogSnapshot, sql: &str) -> SqlResult<Self> {
         let parsed = object::parsed(sql)?;
-        let said = parsed.dropping().ok_or_else(|| SqlError::unsupported("this form of DROP"))?;
-        let mut request = Request { cascade: said.cascade, concurrently: said.concurrently, ..Request::default() };
+        let drop_statement = parsed.dropping().ok_or_else(|| SqlError::unsupported("this form of DROP"))?;
+        let mut request = Request {
+            cascade: drop_statement.cascade,
+            concurrently: drop_statement.concurrently,
+            ..Request::default()
+        };
         if let Some(pg::extensions::Statement::Drop { names, .. }) = pg::extensions::Statement::of(&parsed)? {
             for name in names {
                 let found = extension::resolve(catalog, &name).and_then(|(found, _)| catalog.addresses(found.id));
-                request.add(found, said.if_exists)?;
+                request.add(found, drop_statement.if_exists)?;
             }
-        } else if let Some((class, names)) = &said.unqualified {
+        } else if let Some((class, names)) = &drop_statement.unqualified {
             for name in names {
                 request.add(
                     catalog.unqualified(*class, name).and_then(|found| catalog.addresses(found.id)),
-                    said.if_exists,
+                    drop_statement.if_exists,
                 )?;
             }
-        } else if let Some((class, names)) = &said.relations {
-            if said.concurrently {
-                check_concurrent(catalog, names, said.cascade)?;
+        } else if let Some((class, names)) = &drop_statement.relations {
+            if drop_statement.concurrently {
+                check_concurrent(catalog, names, drop_statement.cascade)?;
             }
-            names.iter().try_for_each(|name| request.add(relation(catalog, *class, name), said.if_exists))?;
+            names.iter().try_for_each(|name| request.add(relation(catalog, *class, name), drop_statement.if_exists))?;
         } else {
-            let facts = pg::SessionSnapshot {
+            let session_snapshot = pg::SessionSnapshot {
                 schemas: catalog.searched().schemas().map(str::to_owned).collect(),
                 ..pg::SessionSnapshot::default()
             };
-            let found = object::names_for(&parsed, &facts, catalog)?.dropped_by(&parsed, &facts);
+            let found = object::names_for(&parsed, &session_snapshot, catalog)?.dropped_by(&parsed, &session_snapshot);
             let (named, skipped) = found.map_err(|error| SqlError::located(error, sql))?;
             (request.named, request.skipped) = (named, skipped.into_iter().map(object::notice).collect());
         }
@@ -242,9 +246,9 @@ pub async fn run(
             .with_hint("Use ALTER TYPE ... DROP ATTRIBUTE first."));
     }
     object::follow_dropped_columns(&before, pending, narrowed.clone())?;
-    let facts = Arc::clone(&pending.facts);
+    let session_snapshot = Arc::clone(&pending.session_snapshot);
     for table in narrowed {
-        let place = partition::DdlScope { gateway, transaction, facts: &facts };
+        let place = partition::DdlScope { gateway, transaction, session_snapshot: &session_snapshot };
         Box::pin(crate::object::stored_type::follow_table(place, pending, &before, table)).await?;
     }
     Ok(notices)

@@ -31,7 +31,7 @@ impl PendingDdl {
         if let Some(text) = text.strip_prefix(COPIED) {
             return self.catalog.bind(table, (kind, text), &SessionSnapshot::without_path());
         }
-        let bound = self.catalog.bind(table, (kind, text), &self.facts)?;
+        let bound = self.catalog.bind(table, (kind, text), &self.session_snapshot)?;
         crate::access::authorize::expression(&self.catalog, &bound).map(|()| bound)
     }
 }
@@ -147,11 +147,11 @@ pub fn keep_constants(catalog: &CatalogSnapshot, table: &mut TableDescriptor, at
 /// PostgreSQL, their functions and operators may then resolve to other overloads.
 pub fn follow_type(pending: &PendingDdl, table: &mut TableDescriptor, at: usize) -> SqlResult<()> {
     let (retyped, catalog) = (table.clone(), &pending.catalog);
-    let facts = SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::clone(&pending.facts) };
+    let session_snapshot = SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::clone(&pending.session_snapshot) };
     for (kind, text) in table.texts_mut() {
         if kind.columns(text).contains(&retyped.columns[at].name) {
             let anew = |_| pending.bind(&retyped, kind, &catalog.without_aliases(text));
-            *text = catalog.bind(&retyped, (kind, text), &facts).or_else(anew)?;
+            *text = catalog.bind(&retyped, (kind, text), &session_snapshot).or_else(anew)?;
         }
     }
     table.family.callable = catalog::ReferencedRoutines::of_table(table, catalog);

@@ -57,7 +57,7 @@ pub struct PendingDdl {
     /// The catalog as the transaction sees it.
     pub catalog: Arc<CatalogSnapshot>,
     /// The search path and settings of the running statement, used to resolve the names in its expressions.
-    pub facts: Arc<pg::SessionSnapshot>,
+    pub session_snapshot: Arc<pg::SessionSnapshot>,
     /// The catalog changes that the commit writes.
     pub changes: CatalogChanges,
     /// The storage ids (key prefixes of tables) that this transaction has created and not yet committed.
@@ -90,7 +90,7 @@ impl PendingDdl {
         PendingDdl {
             base_version: base.version,
             catalog: Arc::new(catalog),
-            facts: Arc::default(),
+            session_snapshot: Arc::default(),
             changes: CatalogChanges::default(),
             unpublished: Vec::new(),
             discarded: Vec::new(),

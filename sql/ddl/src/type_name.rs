@@ -47,8 +47,8 @@ pub fn resolve(type_name: &TypeName, catalog: &CatalogSnapshot) -> SqlResult<Col
 /// of a table.
 pub fn of_parameter(text: &str, catalog: &CatalogSnapshot) -> SqlResult<PgType> {
     let names = analyzer_catalog::for_definition(text, catalog)?;
-    let facts = pg::SessionSnapshot { schemas: catalog.schemas(), ..pg::SessionSnapshot::default() };
-    let (oid, _) = pg::io::named_among(text, &names, &facts).map_err(|error| error.with_position(None))?;
+    let session_snapshot = pg::SessionSnapshot { schemas: catalog.schemas(), ..pg::SessionSnapshot::default() };
+    let (oid, _) = pg::io::named_among(text, &names, &session_snapshot).map_err(|error| error.with_position(None))?;
     PgType::from_oid(oid).ok_or_else(|| SqlError::unsupported(format!("the type {text} of a parameter")))
 }
 

@@ -59,7 +59,7 @@ async fn upgrade_step(gateway: &Gateway, database: u32, step: Step) -> SqlResult
     let catalog = store::catch_up(&txn, &gateway.known_catalog()).await?.of_database(database);
     let now_us = txn.start_ts().physical_ms() as i64 * 1000;
     let changes = match step {
-        Step::Names => catalog.upgrade(&values::facts(&FormatSettings::default(), now_us)),
+        Step::Names => catalog.upgrade(&values::session_snapshot(&FormatSettings::default(), now_us)),
         Step::PartitionConstraints => {
             let mut pending = PendingDdl::new(&catalog);
             partition_constraint::update(gateway, &mut pending, partition_constraint::missing(&catalog)).await?;

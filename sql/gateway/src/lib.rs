@@ -174,12 +174,12 @@ impl Gateway {
         self.client_access.get_or_init(|| access);
     }
 
-    /// Returns how clients may reach and log in to this node; `None` until the server has set it.
+    /// Returns how clients reach this node; `None` until the server has set it.
     pub fn client_access(&self) -> Option<&ClientAccess> {
         self.client_access.get()
     }
 
-    /// Returns whether the node admits clients without a password for as long as none has been set.
+    /// Returns whether the node admits clients without a password until any role is given one.
     pub fn is_trusting(&self) -> bool {
         self.client_access().is_some_and(|access| access.trusts_until_password)
     }

@@ -127,9 +127,9 @@ impl PendingNotifications {
             }
             () => {}
         }
-        let said = (channel.to_owned(), payload.to_owned());
-        if self.known.insert(said.clone()) {
-            self.notifications.push(said);
+        let notification = (channel.to_owned(), payload.to_owned());
+        if self.known.insert(notification.clone()) {
+            self.notifications.push(notification);
         }
         Ok(())
     }
@@ -151,8 +151,8 @@ impl PendingNotifications {
 
     /// Discards the actions queued after `place`.
     pub fn roll_back_to(&mut self, place: NotificationSavepoint) {
-        for said in self.notifications.split_off(place.0.min(self.notifications.len())) {
-            self.known.remove(&said);
+        for notification in self.notifications.split_off(place.0.min(self.notifications.len())) {
+            self.known.remove(&notification);
         }
         self.changes.truncate(place.1);
     }

@@ -48,12 +48,12 @@ fn number(value: Option<Bytes>) -> SqlResult<u64> {
 }
 
 /// Writes a session's notifications in its transaction, just before the commit. Returns the number of the last one.
-pub async fn write(txn: &Txn, backend: &Backend, said: Vec<(String, String)>) -> SqlResult<u64> {
+pub async fn write(txn: &Txn, backend: &Backend, notifications: Vec<(String, String)>) -> SqlResult<u64> {
     let label = Bytes::from_static(b"NOTIFY");
     let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Wait, absent: true, label };
     let locked = txn.lock_rows(&[newest_key()], &lock).await?;
     let mut newest = number(locked.into_iter().next().and_then(|row| row.value))?;
-    for (channel, payload) in said {
+    for (channel, payload) in notifications {
         newest += 1;
         let channel = backend.channel(&channel);
         txn.put(sent_key(newest), encode(&Notification { pid: backend.pid, channel, payload }))?;

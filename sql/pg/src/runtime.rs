@@ -47,7 +47,7 @@ const FIXED_SCHEMAS: [(&str, u32); 3] = [("pg_catalog", PG_CATALOG), ("pg_toast"
 /// The context for evaluating the expressions of a statement or a function body. Creating one does not allocate.
 pub struct Runtime<'a> {
     /// The session's settings when the statement began.
-    pub facts: &'a SessionSnapshot,
+    pub session_snapshot: &'a SessionSnapshot,
     names: NameSource<'a>,
     host: &'a dyn Host,
     zone: OnceCell<Rc<dyn TimeZone>>,
@@ -133,24 +133,24 @@ enum NameSource<'a> {
 
 impl<'a> Runtime<'a> {
     /// Creates a runtime for parsing and formatting values of the type `oid`, outside a statement.
-    pub(crate) fn about(facts: &'a SessionSnapshot, oid: u32) -> Self {
+    pub(crate) fn about(session_snapshot: &'a SessionSnapshot, oid: u32) -> Self {
         types::use_learned_for(oid);
-        Runtime::for_user(facts, NameSource::Types(types::names_of(oid)))
+        Runtime::for_user(session_snapshot, NameSource::Types(types::names_of(oid)))
     }
 
     /// Creates a runtime without a catalog. It can only call built-in functions on values of built-in types.
-    pub(crate) fn without_names(facts: &'a SessionSnapshot) -> Self {
-        Runtime::for_user(facts, NameSource::Types(None))
+    pub(crate) fn without_names(session_snapshot: &'a SessionSnapshot) -> Self {
+        Runtime::for_user(session_snapshot, NameSource::Types(None))
     }
 
-    fn for_user(facts: &'a SessionSnapshot, names: NameSource<'a>) -> Self {
-        facts.user.authority.iter().for_each(|authority| authority.role_names().install());
-        Runtime::bare(facts, names)
+    fn for_user(session_snapshot: &'a SessionSnapshot, names: NameSource<'a>) -> Self {
+        session_snapshot.user.authority.iter().for_each(|authority| authority.role_names().install());
+        Runtime::bare(session_snapshot, names)
     }
 
-    fn bare(facts: &'a SessionSnapshot, names: NameSource<'a>) -> Self {
+    fn bare(session_snapshot: &'a SessionSnapshot, names: NameSource<'a>) -> Self {
         Runtime {
-            facts,
+            session_snapshot,
             names,
             host: &NoHost,
             zone: OnceCell::new(),
@@ -165,26 +165,30 @@ impl<'a> Runtime<'a> {
     }
 
     /// Creates a runtime for analysing a statement, which resolves its names in the catalog `names`.
-    pub(crate) fn naming(facts: &'a SessionSnapshot, names: &'a AnalyzerCatalog) -> Self {
+    pub(crate) fn naming(session_snapshot: &'a SessionSnapshot, names: &'a AnalyzerCatalog) -> Self {
         types::use_names(names);
         overrides::register();
-        Runtime::for_user(facts, NameSource::Lent(names))
+        Runtime::for_user(session_snapshot, NameSource::Lent(names))
     }
 
     /// Creates a runtime for formatting the result values of a running statement, whose catalog is `names`.
-    pub(crate) fn for_output(facts: &'a SessionSnapshot, names: &'a AnalyzerCatalog) -> Self {
+    pub(crate) fn for_output(session_snapshot: &'a SessionSnapshot, names: &'a AnalyzerCatalog) -> Self {
         thread_types::include(names.types());
-        Runtime::for_user(facts, NameSource::Lent(names))
+        Runtime::for_user(session_snapshot, NameSource::Lent(names))
     }
 
     /// Creates a runtime for executing a statement that was analysed with the catalog `names`.
-    pub(crate) fn running(facts: &'a SessionSnapshot, names: &Arc<AnalyzerCatalog>, host: &'a dyn Host) -> Self {
+    pub(crate) fn running(
+        session_snapshot: &'a SessionSnapshot,
+        names: &Arc<AnalyzerCatalog>,
+        host: &'a dyn Host,
+    ) -> Self {
         thread_types::include(names.types());
         overrides::register();
         Runtime {
             host,
             _retention: Some(RetainTypesGuard::new()),
-            ..Runtime::for_user(facts, NameSource::Shared(Arc::clone(names)))
+            ..Runtime::for_user(session_snapshot, NameSource::Shared(Arc::clone(names)))
         }
     }
 
@@ -203,7 +207,7 @@ impl<'a> Runtime<'a> {
             paths: self.paths.clone(),
             scope: Some(scope),
             _retention: Some(RetainTypesGuard::new()),
-            ..Runtime::bare(self.facts, NameSource::Shared(Arc::clone(names)))
+            ..Runtime::bare(self.session_snapshot, NameSource::Shared(Arc::clone(names)))
         }
     }
 
@@ -244,7 +248,7 @@ impl<'a> Runtime<'a> {
     /// Returns the privilege checker for the current user. A function may have changed the user since the statement
     /// began.
     pub(crate) fn authority(&self) -> Option<Arc<dyn Authority>> {
-        self.host.authority().or_else(|| self.facts.user.authority.clone())
+        self.host.authority().or_else(|| self.session_snapshot.user.authority.clone())
     }
 
     pub(crate) fn call_scope(&self) -> &'a CallScope {
@@ -264,16 +268,18 @@ impl<'a> Runtime<'a> {
         String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))
     }
 
-    /// Returns a copy of the session snapshot [`Runtime::facts`] with the current values of the settings that a
+    /// Returns a copy of the session snapshot [`Runtime::session_snapshot`] with the current values of the settings that a
     /// function may have changed, such as the time zone.
-    pub(crate) fn current_facts(&self) -> SessionSnapshot {
-        let mut facts = self.facts.clone();
+    pub(crate) fn current_session_snapshot(&self) -> SessionSnapshot {
+        let mut session_snapshot = self.session_snapshot.clone();
         if let Some(now) = self.host.value_settings() {
-            (facts.zone, facts.date_format, facts.interval_style) = (now.zone, now.date_format, now.interval_style);
-            (facts.extra_float_digits, facts.bytea_escape) = (now.extra_float_digits, now.bytea_escape);
-            (facts.text_search, facts.extensions) = (now.text_search, now.extensions);
+            (session_snapshot.zone, session_snapshot.date_format, session_snapshot.interval_style) =
+                (now.zone, now.date_format, now.interval_style);
+            (session_snapshot.extra_float_digits, session_snapshot.bytea_escape) =
+                (now.extra_float_digits, now.bytea_escape);
+            (session_snapshot.text_search, session_snapshot.extensions) = (now.text_search, now.extensions);
         }
-        facts
+        session_snapshot
     }
 
     /// Fails with 0A000 if one of a function's settings (`name=value`) needs a session and there is none.
@@ -289,7 +295,8 @@ impl<'a> Runtime<'a> {
 
     fn namespace_of(&self, name: &str) -> Option<u32> {
         if name == "pg_temp" {
-            return self.namespace_of(self.facts.schemas.iter().find(|schema| schema.starts_with("pg_temp_"))?);
+            return self
+                .namespace_of(self.session_snapshot.schemas.iter().find(|schema| schema.starts_with("pg_temp_"))?);
         }
         let fixed = FIXED_SCHEMAS.iter().find(|(known, _)| *known == name).map(|(_, oid)| *oid);
         fixed.or_else(|| self.names()?.catalog().schema_by_name(name).map(|schema| schema.oid))
@@ -298,29 +305,29 @@ impl<'a> Runtime<'a> {
 
 impl rupg_func::Session for Runtime<'_> {
     fn date_format(&self) -> DateFormat {
-        self.host.value_settings().map_or(self.facts.date_format, |now| now.date_format)
+        self.host.value_settings().map_or(self.session_snapshot.date_format, |now| now.date_format)
     }
     fn interval_style(&self) -> IntervalStyle {
-        self.host.value_settings().map_or(self.facts.interval_style, |now| now.interval_style)
+        self.host.value_settings().map_or(self.session_snapshot.interval_style, |now| now.interval_style)
     }
     fn zone(&self) -> Result<Rc<dyn TimeZone>> {
         if let Some(now) = self.host.value_settings() {
             return Ok(Rc::new(now.zone.rules()));
         }
-        Ok(Rc::clone(self.zone.get_or_init(|| Rc::new(self.facts.zone.rules()))))
+        Ok(Rc::clone(self.zone.get_or_init(|| Rc::new(self.session_snapshot.zone.rules()))))
     }
     fn extra_float_digits(&self) -> i32 {
-        self.host.value_settings().map_or(self.facts.extra_float_digits, |now| now.extra_float_digits)
+        self.host.value_settings().map_or(self.session_snapshot.extra_float_digits, |now| now.extra_float_digits)
     }
     fn bytea_output(&self) -> ByteaOutput {
-        let escapes = self.host.value_settings().map_or(self.facts.bytea_escape, |now| now.bytea_escape);
+        let escapes = self.host.value_settings().map_or(self.session_snapshot.bytea_escape, |now| now.bytea_escape);
         if escapes { ByteaOutput::Escape } else { ByteaOutput::Hex }
     }
     fn array_nulls(&self) -> bool {
         true
     }
     fn transaction_start(&self) -> i64 {
-        self.host.transaction_start().unwrap_or(self.facts.transaction_start)
+        self.host.transaction_start().unwrap_or(self.session_snapshot.transaction_start)
     }
     fn trigger_depth(&self) -> i32 {
         self.call_scope().depth
@@ -328,19 +335,23 @@ impl rupg_func::Session for Runtime<'_> {
     fn statement_start(&self) -> i64 {
         // In a transaction's first statement, `statement_timestamp()` must equal `now()`, although the transaction
         // starts slightly later than the statement. So use the later of the two times.
-        self.facts.clock.as_ref().map_or(i64::MIN, |clock| clock.statement_start()).max(self.facts.transaction_start)
+        self.session_snapshot
+            .clock
+            .as_ref()
+            .map_or(i64::MIN, |clock| clock.statement_start())
+            .max(self.session_snapshot.transaction_start)
     }
     fn clock(&self) -> i64 {
-        self.facts.clock.as_ref().map_or(self.facts.transaction_start, |clock| clock.now())
+        self.session_snapshot.clock.as_ref().map_or(self.session_snapshot.transaction_start, |clock| clock.now())
     }
     fn user(&self) -> Cow<'_, str> {
-        self.host.user_name().map_or(Cow::Borrowed(&*self.facts.user.current), Cow::Owned)
+        self.host.user_name().map_or(Cow::Borrowed(&*self.session_snapshot.user.current), Cow::Owned)
     }
     fn session_user(&self) -> &str {
-        &self.facts.user.session
+        &self.session_snapshot.user.session
     }
     fn database(&self) -> &str {
-        &self.facts.database
+        &self.session_snapshot.database
     }
     fn schemas(&self) -> Vec<String> {
         let of_session = self.host.authority().map(|authority| {
@@ -357,10 +368,10 @@ impl rupg_func::Session for Runtime<'_> {
         });
         of_session
             .or_else(|| self.paths.borrow().iter().flatten().next_back().cloned())
-            .unwrap_or_else(|| self.facts.schemas.clone())
+            .unwrap_or_else(|| self.session_snapshot.schemas.clone())
     }
     fn backend_pid(&self) -> i32 {
-        self.facts.pid
+        self.session_snapshot.pid
     }
     fn version(&self) -> String {
         VERSION.to_owned()
@@ -371,11 +382,11 @@ impl rupg_func::Session for Runtime<'_> {
         }
         let now = self.host.value_settings();
         match name.to_ascii_lowercase().as_str() {
-            "timezone" => Some(now.as_ref().map_or(&self.facts.zone, |now| &now.zone).name().to_owned()),
+            "timezone" => Some(now.as_ref().map_or(&self.session_snapshot.zone, |now| &now.zone).name().to_owned()),
             "default_text_search_config" => {
-                Some(now.as_ref().map_or(&self.facts.text_search, |now| &now.text_search).to_string())
+                Some(now.as_ref().map_or(&self.session_snapshot.text_search, |now| &now.text_search).to_string())
             }
-            name => now.as_ref().map_or(&self.facts.extensions, |now| &now.extensions).get(name).cloned(),
+            name => now.as_ref().map_or(&self.session_snapshot.extensions, |now| &now.extensions).get(name).cloned(),
         }
     }
     fn setting_list(&self, name: &str, text: &str) -> Option<Vec<String>> {
@@ -433,7 +444,7 @@ impl crate::parse::plpgsql::BodyEnv for Runtime<'_> {
         crate::relations::place(crate::relations::PG_CATALOG, name)
     }
     fn custom_settings(&self) -> &std::collections::BTreeMap<String, String> {
-        &self.facts.extensions
+        &self.session_snapshot.extensions
     }
 }
 
@@ -451,7 +462,7 @@ impl rupg_analyze::Env for Runtime<'_> {
         self.namespace_of(name)
     }
     fn database(&self) -> String {
-        self.facts.database.clone()
+        self.session_snapshot.database.clone()
     }
     fn input(&self, oid: u32, text: &str, type_mod: i32) -> Result<Value> {
         self.has_read_time.set(self.has_read_time.get() || may_contain_time(oid));
@@ -459,7 +470,7 @@ impl rupg_analyze::Env for Runtime<'_> {
             .map_err(|error| pg15::with_missing_schema(error, (oid, text), self))?;
         // Check a literal against domain constraints only in a user's statement. A stored definition, which has no
         // `authority`, must stay readable even if a constraint was added to the domain later.
-        if self.facts.user.authority.is_some() {
+        if self.session_snapshot.user.authority.is_some() {
             crate::compat::nested_domains::check_literal(oid, &value, self)?;
             crate::parse::newer_syntax::check_path(&value)?;
         }
@@ -477,7 +488,7 @@ impl rupg_analyze::Env for Runtime<'_> {
         crate::parse::plpgsql::validate(function, self).map(|warnings| *self.warnings.borrow_mut() = warnings)
     }
     fn check_function_bodies(&self) -> bool {
-        self.facts.check_bodies
+        self.session_snapshot.check_bodies
     }
     /// Converts a SET clause of CREATE FUNCTION.
     fn function_setting(&self, set: &rupg_sql::nodes::VariableSetStmt) -> Result<(String, Option<String>)> {
@@ -485,8 +496,8 @@ impl rupg_analyze::Env for Runtime<'_> {
         Ok((settings::spelling(&name.unwrap_or_default()).to_owned(), value))
     }
     fn push_function_settings(&self, config: &[String]) -> Result<()> {
-        let said = config.iter().find_map(|setting| setting.strip_prefix(SEARCH_PATH)?.strip_prefix('='));
-        self.paths.borrow_mut().push(said.map(settings::schemas_of));
+        let path_setting = config.iter().find_map(|setting| setting.strip_prefix(SEARCH_PATH)?.strip_prefix('='));
+        self.paths.borrow_mut().push(path_setting.map(settings::schemas_of));
         Ok(())
     }
     fn pop_function_settings(&self) {

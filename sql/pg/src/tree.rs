@@ -224,8 +224,8 @@ pub enum LockStrength {
 }
 
 /// Converts the parser's lock strength, ignoring the wait policy encoded in it.
-pub(crate) fn strength(said: LockClauseStrength) -> LockStrength {
-    match wait_policy::split(said).0 {
+pub(crate) fn strength(clause_strength: LockClauseStrength) -> LockStrength {
+    match wait_policy::split(clause_strength).0 {
         LockClauseStrength::LCS_FORKEYSHARE => LockStrength::KeyShare,
         LockClauseStrength::LCS_FORSHARE => LockStrength::Share,
         LockClauseStrength::LCS_FORNOKEYUPDATE => LockStrength::NoKeyUpdate,

@@ -20,7 +20,7 @@ pub struct OutputSettings {
     /// `DateStyle`, `TimeZone` and the other settings of text forms.
     pub format: FormatSettings,
     /// The same settings and the search path, for the output functions of the crate `pg`.
-    pub facts: Arc<SessionSnapshot>,
+    pub session_snapshot: Arc<SessionSnapshot>,
     /// `client_encoding`, to which text is converted.
     pub encoding: Encoding,
 }
@@ -91,7 +91,7 @@ impl ValueWriter {
 
     /// Returns a value as a column. Fails with 22P05 for a character that the encoding lacks.
     pub fn column(&mut self, datum: &Datum, column_type: ColumnType) -> SqlResult<ColumnData> {
-        let OutputSettings { format, facts, encoding } = &self.settings;
+        let OutputSettings { format, session_snapshot, encoding } = &self.settings;
         let pg_type = column_type.pg_type;
         let bytes: &[u8] = match datum {
             Datum::Null => return Ok(ColumnData::null()),
@@ -105,8 +105,8 @@ impl ValueWriter {
             _ if matches!(datum, Datum::Other(_)) || pg_type.is_named() => {
                 let value = values::value(datum, column_type)?;
                 let text = match has_oid(&value) {
-                    true => self.names.get()?.output(pg_type.oid(), &value, facts)?,
-                    false => pg::io::output(pg_type.oid(), &value, facts)?,
+                    true => self.names.get()?.output(pg_type.oid(), &value, session_snapshot)?,
+                    false => pg::io::output(pg_type.oid(), &value, session_snapshot)?,
                 };
                 self.text = text.unwrap_or_default();
                 self.text.as_bytes()

@@ -107,8 +107,10 @@ pub fn parse(sql: &str) -> SqlResult<CopyStatement> {
 /// Adds the position of a COPY option in `sql` to its error, if PostgreSQL reports a position for that error.
 fn placed(error: SqlError, option: &RawCopyOption, sql: &str) -> SqlError {
     let has_place = ["conflicting", "option \"", "argument to option", "COPY format"];
-    let before =
-        option.at.and_then(|at| sql.get(..at)).filter(|_| has_place.iter().any(|said| error.message.starts_with(said)));
+    let before = option
+        .at
+        .and_then(|at| sql.get(..at))
+        .filter(|_| has_place.iter().any(|value| error.message.starts_with(value)));
     match before.and_then(|before| u32::try_from(before.chars().count() + 1).ok()) {
         Some(at) => error.with_position(at),
         None => error,
@@ -152,8 +154,8 @@ impl RawCopyOptions {
     fn layout(self, from: bool) -> SqlResult<Layout> {
         let kind = self.kind.unwrap_or(Kind::Text);
         let (binary, csv) = (kind == Kind::Binary, kind == Kind::Csv);
-        for (said, name) in [(&self.delimiter, "DELIMITER"), (&self.null, "NULL")] {
-            if binary && said.is_some() {
+        for (value, name) in [(&self.delimiter, "DELIMITER"), (&self.null, "NULL")] {
+            if binary && value.is_some() {
                 return Err(SqlError::syntax(format!("cannot specify {name} in BINARY mode")));
             }
         }
@@ -214,8 +216,8 @@ impl RawCopyOptions {
 }
 
 fn quotes(quote: Option<String>, escape: Option<String>, csv: bool, delimiter: u8) -> SqlResult<(u8, u8)> {
-    for (said, name) in [(&quote, "quote"), (&escape, "escape")] {
-        if !csv && said.is_some() {
+    for (value, name) in [(&quote, "quote"), (&escape, "escape")] {
+        if !csv && value.is_some() {
             return Err(refused(format!("COPY {name} available only in CSV mode")));
         }
     }
@@ -227,8 +229,8 @@ fn quotes(quote: Option<String>, escape: Option<String>, csv: bool, delimiter: u
     Ok((quote, escape))
 }
 
-fn one_byte(said: &str, name: &str) -> SqlResult<u8> {
-    match said.as_bytes() {
+fn one_byte(value: &str, name: &str) -> SqlResult<u8> {
+    match value.as_bytes() {
         [one] => Ok(*one),
         _ => Err(refused(format!("COPY {name} must be a single one-byte character"))),
     }
@@ -250,7 +252,7 @@ fn invalid(message: impl Into<String>) -> SqlError {
 }
 
 pub(crate) fn word(option: &RawCopyOption) -> SqlResult<String> {
-    match &option.said {
+    match &option.value {
         CopyOptionValue::Nothing => Err(SqlError::syntax(format!("{} requires a parameter", option.name))),
         CopyOptionValue::Text(text) => Ok(text.clone()),
         CopyOptionValue::All => Ok("*".to_owned()),
@@ -269,7 +271,7 @@ fn kind(option: &RawCopyOption) -> SqlResult<Kind> {
 
 /// Parses an option's value as a boolean; `None` if it is not one.
 fn truth(option: &RawCopyOption) -> SqlResult<Option<bool>> {
-    if option.said == CopyOptionValue::Nothing {
+    if option.value == CopyOptionValue::Nothing {
         return Ok(Some(true));
     }
     Ok(match word(option)?.to_ascii_lowercase().as_str() {
@@ -298,7 +300,7 @@ fn header(option: &RawCopyOption, from: bool) -> SqlResult<Header> {
 }
 
 fn columns(option: &RawCopyOption, may_be_all: bool) -> SqlResult<Columns> {
-    match &option.said {
+    match &option.value {
         CopyOptionValue::All if may_be_all => Ok(Columns::All),
         CopyOptionValue::Names(names) => Ok(Columns::Named(names.clone())),
         _ => Err(invalid(format!("argument to option \"{}\" must be a list of column names", option.name))),

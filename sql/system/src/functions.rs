@@ -336,14 +336,15 @@ impl FunctionCatalog {
             Some(_) => return Ok(Datum::Null),
         };
         let object = number(oid);
-        let is_it = |Description { subject: said, .. }: &Description| {
-            Some(said.oid) == object
-                && i64::from(said.column) == column
-                && class.is_none_or(|class| class == said.class)
+        let is_it = |Description { subject: described_subject, .. }: &Description| {
+            Some(described_subject.oid) == object
+                && i64::from(described_subject.column) == column
+                && class.is_none_or(|class| class == described_subject.class)
         };
-        let said = user_objects::descriptions(&self.0, object)?.into_iter().find(is_it).map(|said| said.text);
-        let said = said.or_else(|| user_objects::builtin_description(object?, class, column));
-        Ok(said.map_or(Datum::Null, Datum::text))
+        let comment_text =
+            user_objects::descriptions(&self.0, object)?.into_iter().find(is_it).map(|description| description.text);
+        let comment_text = comment_text.or_else(|| user_objects::builtin_description(object?, class, column));
+        Ok(comment_text.map_or(Datum::Null, Datum::text))
     }
     /// Creates the context in which the catalog functions read `snapshot`.
     pub fn of(snapshot: &Arc<CatalogSnapshot>) -> Self {

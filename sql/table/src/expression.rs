@@ -53,17 +53,17 @@ pub type SharedEvaluator<'a> = &'a (dyn Evaluator + Sync);
 /// needs a real session fails with 0A000.
 impl Evaluator for FormatSettings {
     fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value> {
-        let mut facts = values::facts(self, self.now_us);
-        if !facts.user.has_search_path {
-            facts.schemas.clone_from(&expression.body_path);
+        let mut session_snapshot = values::session_snapshot(self, self.now_us);
+        if !session_snapshot.user.has_search_path {
+            session_snapshot.schemas.clone_from(&expression.body_path);
         }
-        expression.compute(registers, &facts, &NoHost)
+        expression.compute(registers, &session_snapshot, &NoHost)
     }
 }
 
 impl Evaluator for Runtime<'_> {
     fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value> {
-        expression.compute(registers, self.facts, self.host())
+        expression.compute(registers, self.session_snapshot, self.host())
     }
 }
 
@@ -249,9 +249,10 @@ impl Expression {
     /// Returns the expression after constant folding with `fold`, a function of [`pg::fold`]. If folding fails, returns
     /// the original expression, so that the error is raised at evaluation instead.
     pub(crate) fn folded(&self, fold: impl Fn(Expr, Option<&[Value]>, &Runtime<'_>) -> pg::Result<Expr>) -> Expr {
-        let (expr, facts) =
+        let (expr, session_snapshot) =
             (self.scalar.expr(), SessionSnapshot { schemas: self.body_path.clone(), ..SessionSnapshot::default() });
-        fold(expr.clone(), None, &Runtime::new(&facts, &self.names, &NoHost)).unwrap_or_else(|_| expr.clone())
+        fold(expr.clone(), None, &Runtime::new(&session_snapshot, &self.names, &NoHost))
+            .unwrap_or_else(|_| expr.clone())
     }
 
     /// Returns the types, functions and relations that the expression refers to.
@@ -301,8 +302,8 @@ impl Expression {
         values::datum(value, self.gives)
     }
 
-    fn compute(&self, registers: &[Value], facts: &SessionSnapshot, host: &dyn Host) -> SqlResult<Value> {
-        let runtime = Runtime::new(facts, &self.names, host);
+    fn compute(&self, registers: &[Value], session_snapshot: &SessionSnapshot, host: &dyn Host) -> SqlResult<Value> {
+        let runtime = Runtime::new(session_snapshot, &self.names, host);
         Ok(self.scalar.eval(&mut RowEnvironment::new(registers, &[], &runtime))?)
     }
 }

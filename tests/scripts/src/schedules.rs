@@ -92,11 +92,11 @@ impl Block {
     fn expected(&self, engine: &str) -> String {
         let mut expected = String::new();
         for line in self.answers() {
-            let said = ENGINES.iter().find_map(|name| {
+            let engine_line = ENGINES.iter().find_map(|name| {
                 let rest = line.trim_start().strip_prefix(name)?;
                 Some((name.trim_end_matches(": "), rest))
             });
-            match said {
+            match engine_line {
                 Some((name, rest)) if name == engine => writeln!(expected, "  {rest}"),
                 Some(_) => Ok(()),
                 None => writeln!(expected, "{line}"),

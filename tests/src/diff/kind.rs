@@ -113,7 +113,7 @@ type Texts = &'static [&'static str];
 
 impl Kind {
     /// Returns the type's name and the type that a driver declares for a parameter (`None` if the server infers it).
-    fn facts(self) -> (&'static str, Option<Type>) {
+    fn name_and_type(self) -> (&'static str, Option<Type>) {
         match self {
             Kind::Bool => ("bool", Some(Type::BOOL)),
             Kind::Int2 => ("int2", Some(Type::INT2)),
@@ -172,12 +172,12 @@ impl Kind {
 
     /// Returns the type's name as written in a cast.
     pub fn name(self) -> &'static str {
-        self.facts().0
+        self.name_and_type().0
     }
 
     /// Returns the type that a driver declares for a parameter, or `None` if the server infers it.
     pub fn wire_type(self) -> Option<Type> {
-        self.facts().1
+        self.name_and_type().1
     }
 
     /// Returns the type's pool of values in text form, from `values.txt`.

@@ -3,7 +3,7 @@
 //! A tree is a template with holes for other trees, a list with removable items, or a literal. Shrinking may produce
 //! invalid SQL; PostgreSQL rejects such statements, so no validation is needed here.
 
-use super::{kind::Kind, program::Fact};
+use super::{kind::Kind, program::Effect};
 
 /// The syntactic category of a tree. Shrinking replaces a tree only with one of the same sort.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub struct Tree {
     body: Body,
     /// The effects of this part of the statement, such as writing a table. If shrinking removes the part, they go with
     /// it.
-    facts: Vec<Fact>,
+    effects: Vec<Effect>,
     /// A simpler SQL text by which shrinking may replace this tree.
     fallback: Option<&'static str>,
 }
@@ -82,12 +82,12 @@ impl<T: std::fmt::Display> From<T> for Tree {
 
 impl Tree {
     fn new(sort: Sort, body: Body) -> Tree {
-        Tree { sort, body, facts: Vec::new(), fallback: None }
+        Tree { sort, body, effects: Vec::new(), fallback: None }
     }
 
-    /// Attaches `fact`, a note on what this part of the statement does, such as writing a table.
-    pub fn with(mut self, fact: Fact) -> Tree {
-        self.facts.push(fact);
+    /// Attaches `effect`, a note on what this part of the statement does, such as writing a table.
+    pub fn with(mut self, effect: Effect) -> Tree {
+        self.effects.push(effect);
         self
     }
 
@@ -97,9 +97,9 @@ impl Tree {
         Tree { fallback: Some(fallback), ..Tree::form(Sort::Part, "{}", [self]) }
     }
 
-    /// Returns the `Fact`s (notes on what the statement does) attached to this tree and to all its subtrees.
-    pub fn facts(&self) -> Vec<&Fact> {
-        self.facts.iter().chain(self.children().iter().flat_map(Tree::facts)).collect()
+    /// Returns the `Effect`s (notes on what the statement does) attached to this tree and to all its subtrees.
+    pub fn effects(&self) -> Vec<&Effect> {
+        self.effects.iter().chain(self.children().iter().flat_map(Tree::effects)).collect()
     }
 
     /// Builds a tree that is a fixed piece of SQL text, without subtrees.

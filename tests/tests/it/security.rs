@@ -40,8 +40,8 @@ fn cert(dir: &str, args: &[&str]) -> Result<String> {
 
 #[track_caller]
 fn refused<T: std::fmt::Debug>(result: Result<T>, reason: &str) {
-    let said = format!("{:#}", result.expect_err(reason));
-    assert!(said.contains(reason), "{reason}: {said}");
+    let message = format!("{:#}", result.expect_err(reason));
+    assert!(message.contains(reason), "{reason}: {message}");
 }
 
 #[test]

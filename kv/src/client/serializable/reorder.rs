@@ -100,7 +100,8 @@ impl Client {
             // same node.
             self.inner.conflicts.lose_reads(commit_ts);
         }
-        let accepts = |answer: &kv_response::Body| matches!(answer, kv_response::Body::Reorder(said) if said.accepted);
+        let accepts =
+            |answer: &kv_response::Body| matches!(answer, kv_response::Body::Reorder(response) if response.accepted);
         let accepted = Vec::from_iter(answers.iter().filter(|(_, answer)| accepts(answer)).map(|(store, _)| *store));
         if accepted.len() == count {
             return true;

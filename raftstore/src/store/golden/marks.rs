@@ -39,12 +39,12 @@ impl Script {
         let mark = args.take_key("id").ok_or("id=")?.parse()?;
         let mut trees = Vec::new();
         for (id, node) in &self.nodes {
-            let said = node.life.as_ref().and_then(|life| life.handle.verified(RegionId(region), mark));
-            let Some(said) = said else {
+            let verification = node.life.as_ref().and_then(|life| life.handle.verified(RegionId(region), mark));
+            let Some(verification) = verification else {
                 writeln!(self.output, "s{id} has nothing to say")?;
                 continue;
             };
-            let (index, tree) = (said.index.0, said.tree?);
+            let (index, tree) = (verification.index.0, verification.tree?);
             let root: String = tree.root[..4].iter().map(|byte| format!("{byte:02x}")).collect();
             writeln!(self.output, "s{id} at {index}: {} records, {root}", tree.records)?;
             trees.push((*id, tree));

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::{
     output::{Output, Table},
-    remote::{EndpointOptions, said},
+    remote::{EndpointOptions, describe_status},
 };
 
 #[derive(Args, Debug)]
@@ -28,7 +28,8 @@ pub(super) async fn run(remote: &EndpointOptions, options: &CheckOptions, output
     let mut client = IntegrityClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let (database, table) = (options.database.clone().unwrap_or_default(), options.table.clone().unwrap_or_default());
     let progress = crate::progress::spinner("checking tables");
-    let response = client.check_tables(CheckTablesRequest { database, table }).await.map_err(said)?.into_inner();
+    let response =
+        client.check_tables(CheckTablesRequest { database, table }).await.map_err(describe_status)?.into_inner();
     drop(progress);
     let mut rows = Table::new(&["database", "table", "kind", "object", "detail"]);
     for TableFault { database, table, kind, object, detail } in &response.faults {

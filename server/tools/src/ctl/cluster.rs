@@ -10,7 +10,7 @@ use proto::wire::{ClusterStatusRequest, ClusterStatusResponse, ClusterVersion, F
 use raftstore::MonotonicClock;
 use serde_json::json;
 
-use super::{Client, EndpointOptions, LOOK_AGAIN_AFTER, leader, said};
+use super::{Client, EndpointOptions, LOOK_AGAIN_AFTER, describe_status, leader};
 use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
@@ -58,7 +58,7 @@ async fn finalize_upgrade(client: &mut Client, timeout: Duration, output: Output
     let started = SystemClock.now();
     let unfinished = "the upgrade cannot be finalized: a node still runs a release before 0.1";
     ensure!(status(client).await?.version.is_some(), unfinished);
-    let target = client.finalize_upgrade(FinalizeUpgradeRequest {}).await.map_err(said)?.into_inner().target;
+    let target = client.finalize_upgrade(FinalizeUpgradeRequest {}).await.map_err(describe_status)?.into_inner().target;
     let progress = crate::progress::spinner(&format!("activating cluster version {target}"));
     loop {
         let waits_for = match status(client).await {
@@ -89,7 +89,7 @@ pub(super) async fn run_pd(client: &mut Client, verb: &PdCommand, output: Output
 }
 
 async fn status(client: &mut Client) -> anyhow::Result<ClusterStatusResponse> {
-    Ok(client.cluster_status(ClusterStatusRequest {}).await.map_err(said)?.into_inner())
+    Ok(client.cluster_status(ClusterStatusRequest {}).await.map_err(describe_status)?.into_inner())
 }
 
 pub(crate) fn status_table(s: &ClusterStatusResponse) -> Table {
@@ -142,9 +142,9 @@ async fn wait_ready(
             Ok(s) if s.regions_without_leader == 0 => "PD waits for the reports of stores".to_owned(),
             Ok(s) => format!("{} of {} regions have no leader", s.regions_without_leader, s.regions),
             Err(status) if status.code() == tonic::Code::PermissionDenied || is_tls_fault(&status) => {
-                return Err(said(status));
+                return Err(describe_status(status));
             }
-            Err(status) => match said(status) {
+            Err(status) => match describe_status(status) {
                 error if remote.mistake(&error).await.is_some() => return Err(error),
                 error => format!("{error:#}"),
             },

@@ -7,7 +7,7 @@ use clap::Subcommand;
 use proto::wire::{ResetLoginRulesRequest, SetPasswordRequest};
 use serde_json::json;
 
-use super::{Client, said};
+use super::{Client, describe_status};
 use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
@@ -25,11 +25,11 @@ pub(super) async fn run(client: &mut Client, verb: &LoginCommand, output: Output
     let outcome = match verb {
         LoginCommand::SetPassword { role } => {
             let verifier = postgres_protocol::password::scram_sha_256(password()?.as_bytes());
-            client.set_password(SetPasswordRequest { role: role.clone(), verifier }).await.map_err(said)?;
+            client.set_password(SetPasswordRequest { role: role.clone(), verifier }).await.map_err(describe_status)?;
             format!("{role} has the new password")
         }
         LoginCommand::ResetRules => {
-            client.reset_login_rules(ResetLoginRulesRequest {}).await.map_err(said)?;
+            client.reset_login_rules(ResetLoginRulesRequest {}).await.map_err(describe_status)?;
             "the default login rules hold".to_owned()
         }
     };

@@ -25,7 +25,7 @@ use tonic::transport::Channel;
 
 use super::{
     output::Output,
-    remote::{EndpointOptions, said},
+    remote::{EndpointOptions, describe_status},
 };
 
 /// The timeout of one call to a node.
@@ -164,7 +164,7 @@ async fn one_ended(
             // PD does not know this scheduling operator. Operators exist only in the memory of the PD leader that
             // created them.
             Ok(None) => return Ok(None),
-            Err(status) => said(status).to_string(),
+            Err(status) => describe_status(status).to_string(),
         };
         if SystemClock.now().since(started) >= patience.limit() {
             anyhow::bail!("operator {id} still runs after {} s: {trouble}", patience.timeout);

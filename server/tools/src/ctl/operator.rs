@@ -5,7 +5,7 @@ use clap::Subcommand;
 use proto::wire::{CancelOperatorRequest, OperatorState, OperatorStatus, OperatorsRequest, SchedulersRequest};
 use serde_json::json;
 
-use super::{Client, said};
+use super::{Client, describe_status};
 use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
@@ -51,7 +51,7 @@ pub(super) async fn run(client: &mut Client, verb: &OperatorCommand, output: Out
     match verb {
         OperatorCommand::List { all, region } => {
             let request = OperatorsRequest { id: 0, finished: *all, region_id: region.unwrap_or(0) };
-            let found = client.list_operators(request).await.map_err(said)?.into_inner().operators;
+            let found = client.list_operators(request).await.map_err(describe_status)?.into_inner().operators;
             Ok(table(&found).render(output))
         }
         OperatorCommand::Show { id } => {
@@ -60,7 +60,7 @@ pub(super) async fn run(client: &mut Client, verb: &OperatorCommand, output: Out
         }
         OperatorCommand::Cancel { id } => {
             let request = CancelOperatorRequest { id: *id };
-            let ended = client.cancel_operator(request).await.map_err(said)?.into_inner().operator;
+            let ended = client.cancel_operator(request).await.map_err(describe_status)?.into_inner().operator;
             Ok(table(&[ended.context("PD's answer names no operator")?]).render_one(output))
         }
     }
@@ -68,7 +68,7 @@ pub(super) async fn run(client: &mut Client, verb: &OperatorCommand, output: Out
 
 async fn find(client: &mut Client, id: u64) -> anyhow::Result<OperatorStatus> {
     let request = OperatorsRequest { id, finished: true, region_id: 0 };
-    let found = client.list_operators(request).await.map_err(said)?.into_inner().operators;
+    let found = client.list_operators(request).await.map_err(describe_status)?.into_inner().operators;
     found.into_iter().next().with_context(|| format!("no operator {id}"))
 }
 
@@ -111,7 +111,8 @@ pub(super) async fn run_scheduler(
         SchedulerCommand::Enable { name } => (name.clone(), true),
         SchedulerCommand::Disable { name } => (name.clone(), false),
     };
-    let list = client.schedulers(SchedulersRequest { name, enabled }).await.map_err(said)?.into_inner().schedulers;
+    let list =
+        client.schedulers(SchedulersRequest { name, enabled }).await.map_err(describe_status)?.into_inner().schedulers;
     let mut table = Table::new(&["name", "enabled", "does"]);
     list.into_iter().for_each(|s| table.row(vec![json!(s.name), json!(s.enabled), json!(s.does)]));
     Ok(table.render(output))

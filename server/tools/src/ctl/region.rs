@@ -15,7 +15,7 @@ use proto::{
 use raftstore::MonotonicClock;
 use serde_json::{Value, json};
 
-use super::{Client, WaitOptions, ended, hex, leader, operator, said, verify};
+use super::{Client, WaitOptions, describe_status, ended, hex, leader, operator, verify};
 use crate::output::{Output, Table};
 
 /// The page size for fetching the list of regions.
@@ -150,7 +150,7 @@ pub(super) async fn run(client: &mut Client, verb: &RegionCommand, output: Outpu
     };
     let epoch = change.epoch.as_deref().map(parse_epoch).transpose()?;
     if change.patience.no_wait {
-        let planned = client.plan(PlanRequest { kind: Some(kind), epoch }).await.map_err(said)?.into_inner();
+        let planned = client.plan(PlanRequest { kind: Some(kind), epoch }).await.map_err(describe_status)?.into_inner();
         return operator::show_ids(client, &planned.operator_ids, output).await;
     }
     let done = carried_out(client, kind, epoch, change.patience).await?;
@@ -178,7 +178,7 @@ async fn carried_out(
     let started = SystemClock.now();
     loop {
         let request = PlanRequest { kind: Some(kind.clone()), epoch };
-        let planned = client.plan(request).await.map_err(said)?.into_inner();
+        let planned = client.plan(request).await.map_err(describe_status)?.into_inner();
         if let Some(done) = ended(client, &planned.operator_ids, patience).await? {
             return Ok(done);
         }
@@ -198,7 +198,7 @@ async fn list(client: &mut Client, filter: &Filter, output: Output) -> anyhow::R
             Ok(number) => (&keyspace::table_range(keyspace::SQL_KEYSPACE, number)).into(),
             Err(_) => {
                 let request = FindTableRequest { name: table.clone() };
-                client.find_table(request).await.map_err(said)?.into_inner().range.unwrap_or_default()
+                client.find_table(request).await.map_err(describe_status)?.into_inner().range.unwrap_or_default()
             }
         };
     }
@@ -224,7 +224,7 @@ pub(crate) async fn scan(client: &mut Client, mut range: KeyRange) -> anyhow::Re
     let mut regions = Vec::new();
     loop {
         let request = ScanRegionsRequest { range: Some(range.clone()), limit: REGIONS_PAGE };
-        let page = client.list_regions(request).await.map_err(said)?.into_inner().regions;
+        let page = client.list_regions(request).await.map_err(describe_status)?.into_inner().regions;
         let (full, end) = (page.len() == REGIONS_PAGE as usize, page.last().and_then(end_of));
         regions.extend(page);
         match end {
@@ -240,7 +240,7 @@ fn end_of(status: &RegionStatus) -> Option<Bytes> {
 
 async fn find(client: &mut Client, region_id: u64, key: Option<&str>) -> anyhow::Result<FindRegionResponse> {
     let key = key.map(unhex).transpose()?.unwrap_or_default();
-    let found = client.find_region(FindRegionRequest { region_id, key }).await.map_err(said)?.into_inner();
+    let found = client.find_region(FindRegionRequest { region_id, key }).await.map_err(describe_status)?.into_inner();
     match (&found.region, region_id) {
         (Some(_), _) => Ok(found),
         (None, 0) => bail!("no leader has reported the region of this key yet"),

@@ -8,7 +8,7 @@ use proto::wire::{GetStoresRequest, StoreChange, StoreChangeRequest, StoreChange
 use raftstore::MonotonicClock;
 use serde_json::json;
 
-use super::{Client, LOOK_AGAIN_AFTER, WaitOptions, said};
+use super::{Client, LOOK_AGAIN_AFTER, WaitOptions, describe_status};
 use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
@@ -44,11 +44,11 @@ pub(super) enum StoreCommand {
 pub(super) async fn run(client: &mut Client, verb: &StoreCommand, output: Output) -> anyhow::Result<String> {
     let changed = match verb {
         StoreCommand::List => {
-            let stores = client.list_stores(GetStoresRequest {}).await.map_err(said)?.into_inner().stores;
+            let stores = client.list_stores(GetStoresRequest {}).await.map_err(describe_status)?.into_inner().stores;
             return Ok(stores_table(&stores).render(output));
         }
         StoreCommand::Show { id } => {
-            let mut all = client.list_stores(GetStoresRequest {}).await.map_err(said)?.into_inner().stores;
+            let mut all = client.list_stores(GetStoresRequest {}).await.map_err(describe_status)?.into_inner().stores;
             all.retain(|s| s.store.as_ref().is_some_and(|s| s.id == *id));
             ensure!(!all.is_empty(), "no store {id}");
             return Ok(stores_table(&all).render_one(output));
@@ -73,7 +73,7 @@ pub(super) async fn run(client: &mut Client, verb: &StoreCommand, output: Output
 
 async fn change(client: &mut Client, store_id: u64, change: StoreChange) -> anyhow::Result<StoreChangeResponse> {
     let request = StoreChangeRequest { store_id, change: change as i32 };
-    Ok(client.change_store(request).await.map_err(said)?.into_inner())
+    Ok(client.change_store(request).await.map_err(describe_status)?.into_inner())
 }
 
 async fn state_of(client: &mut Client, id: u64) -> anyhow::Result<StoreState> {

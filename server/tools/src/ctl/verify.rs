@@ -10,7 +10,7 @@ use proto::{
 use raftstore::MonotonicClock;
 use serde_json::{Value, json};
 
-use super::{Client, LOOK_AGAIN_AFTER, WaitOptions, hex, region, said};
+use super::{Client, LOOK_AGAIN_AFTER, WaitOptions, describe_status, hex, region};
 use crate::output::{Output, Table};
 
 /// The maximum time that the server waits for the comparison before it answers one call.
@@ -50,7 +50,7 @@ async fn ended(client: &mut Client, region_id: u64, patience: WaitOptions) -> an
     let started = SystemClock.now();
     let mut request = VerifyRegionRequest { region_id, mark: 0, wait_ms: WAIT_MS };
     loop {
-        let answer = client.verify_region(request).await.map_err(said)?.into_inner();
+        let answer = client.verify_region(request).await.map_err(describe_status)?.into_inner();
         if answer.ended || SystemClock.now().since(started) >= patience.limit() {
             return Ok(answer);
         }
@@ -104,7 +104,7 @@ mod tests {
         key.push(0x80);
         let ranges = vec![KeyRange { start_key: key.into(), end_key: Default::default() }];
         let found = ReplicaDifference { store_id: 3, than_store_id: 1, ranges, ..Default::default() };
-        let said = "s3 differs from s1 in 00000001000000670000000280 (table 103 index 2 key 80) .. the end";
-        assert_eq!(difference(&found), [said]);
+        let expected = "s3 differs from s1 in 00000001000000670000000280 (table 103 index 2 key 80) .. the end";
+        assert_eq!(difference(&found), [expected]);
     }
 }

@@ -110,7 +110,7 @@ impl Driver {
             let session = self.connected().await?;
             let error = match tokio::time::timeout(self.timeout, session.ask_once(sql)).await {
                 Ok(Ok(row)) => return Ok(row),
-                Ok(Err(error)) => said(&error),
+                Ok(Err(error)) => error_summary(&error),
                 Err(_) => "no answer in time".to_owned(),
             };
             if self.now() - since > PATIENCE {
@@ -123,13 +123,13 @@ impl Driver {
     /// Connects to one server, with a timeout because a paused server accepts TCP connections but never answers.
     async fn open(&self, server: &Config) -> Result<Session, String> {
         let opened = tokio::time::timeout(self.timeout, Session::connect(server, &self.tasks)).await;
-        opened.map_err(|_| "no answer in time".to_owned())?.map_err(|error| said(&error))
+        opened.map_err(|_| "no answer in time".to_owned())?.map_err(|error| error_summary(&error))
     }
 
     pub(super) async fn open_at(&self, server: &Config, level: Level) -> Result<Session, String> {
         let session = self.open(server).await?;
         let set = tokio::time::timeout(self.timeout, session.usual_level(level)).await;
-        set.map_err(|_| "no answer in time".to_owned())?.map_err(|error| said(&error))?;
+        set.map_err(|_| "no answer in time".to_owned())?.map_err(|error| error_summary(&error))?;
         Ok(session)
     }
 
@@ -215,7 +215,7 @@ impl Driver {
             }
             Ok(Err(error)) => error,
         };
-        notes.error(&said(&error));
+        notes.error(&error_summary(&error));
         let outcome = attempt.outcome(Some(&error));
         // A failed transaction stays open until it is rolled back.
         let cleared = tokio::time::timeout(self.timeout, session.batch("ROLLBACK")).await;
@@ -247,7 +247,7 @@ impl Driver {
                     notes.add(Transaction { session: number, invoked_ns, returned_ns, outcome, operations });
                     return Ok(());
                 }
-                Ok(Err(error)) => said(&error),
+                Ok(Err(error)) => error_summary(&error),
                 Err(_) => "no answer in time".to_owned(),
             };
             notes.error(&error);
@@ -264,7 +264,7 @@ impl Driver {
 const SEATS_APART: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Returns a short description of an error, under which errors of the same kind are counted together.
-pub(super) fn said(error: &Error) -> String {
+pub(super) fn error_summary(error: &Error) -> String {
     match error.as_db_error() {
         // Digits are removed, because row and transaction numbers differ between errors of the same kind.
         Some(error) => format!("{} {}", error.code().code(), error.message().replace(|c: char| c.is_ascii_digit(), "")),

@@ -131,7 +131,7 @@ impl Securable {
                 .iter()
                 .flat_map(|text| text.split_whitespace())
                 .take(4)
-                .any(|said| said.eq_ignore_ascii_case(word))
+                .any(|token| token.eq_ignore_ascii_case(word))
         };
         let class = match object.kind {
             ObjectKind::View => Class::View,

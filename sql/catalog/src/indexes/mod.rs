@@ -242,7 +242,10 @@ pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Expres
         |form: fn(&ShownExpression) -> &str| Vec::from_iter(expressions.iter().map(|shown| form(shown))).join(", ");
     ShownIndex {
         definition: both(&written),
-        columns: keys.iter().map(|(said, shown)| shown.as_ref().map_or(*said, |shown| &shown.plain).clone()).collect(),
+        columns: keys
+            .iter()
+            .map(|(key_text, shown)| shown.as_ref().map_or(*key_text, |shown| &shown.plain).clone())
+            .collect(),
         expressions: (!expressions.is_empty()).then(|| both(&list)),
         predicate,
     }
@@ -282,7 +285,7 @@ fn with_shown<'a>(
 
 /// Returns the WITH clause for `name=value` pairs, with a leading space. It is empty if there are none.
 pub fn with_clause(parameters: &[String]) -> String {
-    let pairs = parameters.iter().filter_map(|said| said.split_once('='));
+    let pairs = parameters.iter().filter_map(|parameter| parameter.split_once('='));
     let shown = Vec::from_iter(pairs.map(|(name, value)| format!("{name}={}", quoted(value).replace('"', "'"))));
     if shown.is_empty() { String::new() } else { format!(" WITH ({})", shown.join(", ")) }
 }

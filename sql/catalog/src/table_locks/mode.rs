@@ -147,9 +147,9 @@ mod tests {
         // The manual's conflict table: one string per mode, with an x for each conflicting mode.
         let manual = [".......x", "......xx", "....xxxx", "...xxxxx", "..xx.xxx", "..xxxxxx", ".xxxxxxx", "xxxxxxxx"];
         for (mode, row) in Mode::ALL.into_iter().zip(manual) {
-            let said: String =
+            let conflict_row: String =
                 Mode::ALL.into_iter().map(|other| if Modes::of([other]).exclude(mode) { 'x' } else { '.' }).collect();
-            assert_eq!(said, row, "{mode:?}");
+            assert_eq!(conflict_row, row, "{mode:?}");
         }
     }
 

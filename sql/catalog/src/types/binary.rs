@@ -54,7 +54,7 @@ pub fn receive(bytes: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
 /// Like [`receive`], for a value from a client. Domain constraints see the session's time, user and settings.
 pub fn receive_in_session(bytes: &Bytes, column_type: ColumnType, settings: &FormatSettings) -> SqlResult<Datum> {
     match pg::oids::definer_of_type(column_type.pg_type.oid()) {
-        Some(_) => opaque::receive(bytes, column_type, &opaque::facts(settings)),
+        Some(_) => opaque::receive(bytes, column_type, &opaque::session_snapshot(settings)),
         None => receive(bytes, column_type),
     }
 }

@@ -13,9 +13,9 @@ use crate::error::{SqlError, SqlResult};
 
 /// Converts a session's format settings to the form (`SessionSnapshot`) that the type input and output functions of the
 /// crate `pg` take.
-pub fn facts(settings: &FormatSettings) -> pg::SessionSnapshot {
+pub fn session_snapshot(settings: &FormatSettings) -> pg::SessionSnapshot {
     let now = values::to_epoch(settings.now_us);
-    let mut facts = pg::SessionSnapshot {
+    let mut session_snapshot = pg::SessionSnapshot {
         zone: settings.time_zone.clone(),
         date_format: settings.date_format,
         interval_style: settings.interval_style,
@@ -29,9 +29,9 @@ pub fn facts(settings: &FormatSettings) -> pg::SessionSnapshot {
         ..pg::SessionSnapshot::default()
     };
     if let Some(schemas) = &settings.search_path {
-        (facts.schemas, facts.user.has_search_path) = (schemas.to_vec(), true);
+        (session_snapshot.schemas, session_snapshot.user.has_search_path) = (schemas.to_vec(), true);
     }
-    facts
+    session_snapshot
 }
 
 /// Runs the type's input function with its modifier. Fails with 0A000 for a relative time such as `'now'` if the
@@ -45,9 +45,9 @@ pub fn input(text: &Text, column_type: ColumnType, settings: &FormatSettings) ->
             return Err(SqlError::unsupported(format!("the time '{word}' in this place")));
         }
     }
-    let facts = facts(settings);
-    let value = pg::io::input(pg_type.oid(), type_mod, text.as_str(), &facts)?;
-    pg::io::check_domain(pg_type.oid(), &value, &facts)?;
+    let session_snapshot = session_snapshot(settings);
+    let value = pg::io::input(pg_type.oid(), type_mod, text.as_str(), &session_snapshot)?;
+    pg::io::check_domain(pg_type.oid(), &value, &session_snapshot)?;
     Ok(value)
 }
 
@@ -58,11 +58,11 @@ pub fn parse(text: &Text, column_type: ColumnType, settings: &FormatSettings) ->
 }
 
 /// Validates a value in binary format, and returns it as an opaque datum.
-pub fn receive(bytes: &Bytes, column_type: ColumnType, facts: &pg::SessionSnapshot) -> SqlResult<Datum> {
+pub fn receive(bytes: &Bytes, column_type: ColumnType, session_snapshot: &pg::SessionSnapshot) -> SqlResult<Datum> {
     let ColumnType { pg_type, type_mod } = column_type;
-    let value = pg::io::receive(pg_type.oid(), type_mod, bytes, facts)?;
+    let value = pg::io::receive(pg_type.oid(), type_mod, bytes, session_snapshot)?;
     pg::io::check_received(pg_type.oid(), &value)?;
-    pg::io::check_domain(pg_type.oid(), &value, facts)?;
+    pg::io::check_domain(pg_type.oid(), &value, session_snapshot)?;
     Ok(Datum::Other(pg::io::send(pg_type.oid(), &value)?.into()))
 }
 
@@ -71,9 +71,9 @@ pub fn format(bytes: &Bytes, pg_type: PgType, settings: &FormatSettings, out: &m
     if let Some(text) = values::stored_text(bytes, pg_type) {
         return out.push_str(text);
     }
-    let facts = facts(settings);
-    let shown =
-        values::opaque_value(bytes, pg_type).and_then(|value| Ok(pg::io::output(pg_type.oid(), &value, &facts)?));
+    let session_snapshot = session_snapshot(settings);
+    let shown = values::opaque_value(bytes, pg_type)
+        .and_then(|value| Ok(pg::io::output(pg_type.oid(), &value, &session_snapshot)?));
     match shown {
         Ok(text) => out.push_str(&text.unwrap_or_default()),
         Err(_) => out.push_str(&String::from_utf8_lossy(bytes)),
@@ -83,7 +83,8 @@ pub fn format(bytes: &Bytes, pg_type: PgType, settings: &FormatSettings, out: &m
 /// Appends the text form of a datum that has its own `Datum` variant, using its type's output function.
 pub fn output(datum: &Datum, column_type: ColumnType, settings: &FormatSettings, out: &mut String) {
     let oid = column_type.pg_type.oid();
-    let shown = values::value(datum, column_type).and_then(|value| Ok(pg::io::output(oid, &value, &facts(settings))?));
+    let shown = values::value(datum, column_type)
+        .and_then(|value| Ok(pg::io::output(oid, &value, &session_snapshot(settings))?));
     debug_assert!(shown.is_ok());
     out.push_str(&shown.ok().flatten().unwrap_or_default());
 }

@@ -57,10 +57,12 @@ pub fn value(datum: &Datum, column_type: ColumnType) -> SqlResult<Value> {
 
 /// Decodes a binary-format value that FlareDB itself has encoded.
 pub fn opaque_value(bytes: &[u8], pg_type: PgType) -> SqlResult<Value> {
-    thread_local!(static FACTS: pg::SessionSnapshot = pg::SessionSnapshot::default());
+    thread_local!(static DEFAULT_SNAPSHOT: pg::SessionSnapshot = pg::SessionSnapshot::default());
     match stored_text(bytes, pg_type) {
         Some(text) => Ok(Value::Text(text.to_owned())),
-        None => Ok(FACTS.with(|facts| pg::io::receive(pg_type.oid(), -1, bytes, facts))?),
+        None => {
+            Ok(DEFAULT_SNAPSHOT.with(|session_snapshot| pg::io::receive(pg_type.oid(), -1, bytes, session_snapshot))?)
+        }
     }
 }
 
@@ -136,20 +138,20 @@ fn numeric(value: &Numeric) -> SqlResult<Datum> {
 
 /// Converts format settings to the session state (`SessionSnapshot`) that expression evaluation needs. `now_us` is the
 /// transaction's start time.
-pub fn facts(settings: &FormatSettings, now_us: i64) -> pg::SessionSnapshot {
+pub fn session_snapshot(settings: &FormatSettings, now_us: i64) -> pg::SessionSnapshot {
     let now = to_epoch(now_us);
-    pg::SessionSnapshot { transaction_start: now, ..opaque::facts(settings) }
+    pg::SessionSnapshot { transaction_start: now, ..opaque::session_snapshot(settings) }
 }
 
-/// Returns the settings, such as the time zone, with which a session parses literals. `facts` is a snapshot of that
+/// Returns the settings, such as the time zone, with which a session parses literals. `session_snapshot` is a snapshot of that
 /// session's state.
-pub fn input_settings(facts: &pg::SessionSnapshot) -> FormatSettings {
+pub fn input_settings(session_snapshot: &pg::SessionSnapshot) -> FormatSettings {
     FormatSettings {
-        time_zone: facts.zone.clone(),
-        date_format: facts.date_format,
-        interval_style: facts.interval_style,
-        extensions: facts.extensions.clone(),
-        now_us: from_epoch(facts.transaction_start).unwrap_or(0),
+        time_zone: session_snapshot.zone.clone(),
+        date_format: session_snapshot.date_format,
+        interval_style: session_snapshot.interval_style,
+        extensions: session_snapshot.extensions.clone(),
+        now_us: from_epoch(session_snapshot.transaction_start).unwrap_or(0),
         ..FormatSettings::default()
     }
 }

@@ -41,7 +41,7 @@ pub(super) struct Interpreter {
     pub text: String,
     memo: Option<MemoKey>,
     names: Arc<AnalyzerCatalog>,
-    facts: Arc<SessionSnapshot>,
+    session_snapshot: Arc<SessionSnapshot>,
 }
 
 impl Interpreter {
@@ -65,7 +65,7 @@ impl Interpreter {
         };
         match (self.memo, arguments) {
             (Some(memo), [column]) => {
-                memo.apply(column, &self.facts.zone, |few| each_row(std::slice::from_ref(&few), few.len()))
+                memo.apply(column, &self.session_snapshot.zone, |few| each_row(std::slice::from_ref(&few), few.len()))
             }
             _ => each_row(arguments, rows),
         }
@@ -73,7 +73,7 @@ impl Interpreter {
 
     fn evaluate(&self, mut columns: Vec<Vec<Value>>, rows: usize) -> pg::Result<Vec<Value>> {
         let (mut registers, runtime) =
-            (vec![Value::Null; columns.len()], Runtime::new(&self.facts, &self.names, &pg::NoHost));
+            (vec![Value::Null; columns.len()], Runtime::new(&self.session_snapshot, &self.names, &pg::NoHost));
         let values = (0..rows).map(|at| {
             registers
                 .iter_mut()
@@ -107,8 +107,9 @@ impl Binder<'_> {
         let memo = if let [only] = &arguments[..] { memo_key(&tree, only.form) } else { None };
         let is_whole_field = tree.ty == pg::oid::NUMERIC && period_of(&tree).is_some();
         let form = if is_whole_field { fixed(FIELD_DIGITS, 0) } else { form_of(tree.ty)? };
-        let (names, facts) = (Arc::clone(&self.block.names), Arc::clone(self.facts));
-        let interpreter = Interpreter { text: format!("{tree:?}"), scalar: Scalar::new(tree), memo, names, facts };
+        let (names, session_snapshot) = (Arc::clone(&self.block.names), Arc::clone(self.session_snapshot));
+        let interpreter =
+            Interpreter { text: format!("{tree:?}"), scalar: Scalar::new(tree), memo, names, session_snapshot };
         Ok(ArrowEncoding {
             expr: function::call(name, Kernel::Interpret(Arc::new(interpreter)), arguments, form),
             form,

@@ -57,7 +57,11 @@ pub struct BoundBlock {
 
 /// Translates a query block to a logical plan, with `arguments` substituted for its parameters. A missing argument
 /// counts as NULL.
-pub fn bind(block: &ColumnarBlock, arguments: &[Value], facts: &Arc<SessionSnapshot>) -> SqlResult<BoundBlock> {
+pub fn bind(
+    block: &ColumnarBlock,
+    arguments: &[Value],
+    session_snapshot: &Arc<SessionSnapshot>,
+) -> SqlResult<BoundBlock> {
     let mut query = block.query.clone();
     query.each_expr_mut(0, &mut |expr, _| {
         expr.each_mut(0, &mut |expr, _| {
@@ -68,7 +72,7 @@ pub fn bind(block: &ColumnarBlock, arguments: &[Value], facts: &Arc<SessionSnaps
         });
     });
     let (levels, names, cases, sub) = Default::default();
-    let mut binder = Binder { block, facts, levels, names, cases, sub, reads_settings: false };
+    let mut binder = Binder { block, session_snapshot, levels, names, cases, sub, reads_settings: false };
     let BoundQuery { plan, columns } = binder.query(&query)?;
     let (plan, columns) = binder.projected(plan.into(), columns)?;
     let column_types = columns.iter().map(|column| column.form).collect();
@@ -83,7 +87,7 @@ fn refused(what: impl std::fmt::Display) -> SqlError {
 /// The state for translating one query block to a DataFusion logical plan.
 struct Binder<'a> {
     block: &'a ColumnarBlock,
-    facts: &'a Arc<SessionSnapshot>,
+    session_snapshot: &'a Arc<SessionSnapshot>,
     /// The enclosing queries of the expression being bound, innermost last.
     levels: Vec<Level>,
     /// How often each base name was used. Column names must be unique in a plan, or DataFusion would confuse them.
@@ -124,7 +128,7 @@ impl Binder<'_> {
     /// Installs the query's functions and types in the thread-local catalog, so that they can be looked up by OID. This
     /// must be repeated after encoding or decoding a value, which resets that catalog.
     fn activate_names(&self) {
-        pg::Runtime::new(self.facts, &self.block.names, &pg::NoHost).activate();
+        pg::Runtime::new(self.session_snapshot, &self.block.names, &pg::NoHost).activate();
     }
 
     /// Returns a column name that is unique in the plan: `k`, then `k#2` and so on.

@@ -57,11 +57,16 @@ pub fn scales(numerics: &BinaryArray) -> ArrayRef {
 
 /// Converts sums of [`decimals`] back to numerics with the given display scales.
 pub fn numerics(sums: &Decimal256Array, scales: &Int16Array) -> SqlResult<ArrayRef> {
-    let facts = pg::SessionSnapshot::default();
+    let session_snapshot = pg::SessionSnapshot::default();
     let each = scales.iter().enumerate().map(|(row, scale)| {
         let Some(scale) = scale.filter(|_| sums.is_valid(row)) else { return Ok(Value::Null) };
         let digits = sums.value_as_string(row);
-        Ok(pg::io::input(pg::oid::NUMERIC, -1, &digits[..digits.len() - usize::from(SCALE.abs_diff(scale))], &facts)?)
+        Ok(pg::io::input(
+            pg::oid::NUMERIC,
+            -1,
+            &digits[..digits.len() - usize::from(SCALE.abs_diff(scale))],
+            &session_snapshot,
+        )?)
     });
     column_of([each.collect()], PgType::Numeric.plain())
 }

@@ -54,7 +54,7 @@ pub fn statement(catalog: &CatalogSnapshot, statement: &Ddl) -> SqlResult<()> {
             references(catalog, &create.constraints)
         }
         Ddl::CreateIndex(create) => owner(catalog, Class::Table, &create.table),
-        Ddl::Truncate(said) => truncate(catalog, said, statement),
+        Ddl::Truncate(truncation) => truncate(catalog, truncation, statement),
         Ddl::AlterTable(alter) => alter_relation(catalog, alter),
         Ddl::AlterSequence(alter) => owner(catalog, Class::Sequence, &alter.name),
         Ddl::CreateSequence(_) | Ddl::RebuildKeys(_) => Ok(()),

@@ -29,7 +29,7 @@ pub fn resolve(
     catalog: &CatalogSnapshot,
     class: Class,
     name: &ObjectName,
-    facts: &pg::SessionSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<Securable>> {
     Ok(vec![match name {
         ObjectName::Relation(name) => match catalog.securable_relation(name)? {
@@ -49,7 +49,7 @@ pub fn resolve(
         }
         ObjectName::Plain(name) => catalog.securable_schema(name)?,
         ObjectName::Typed(name) => {
-            let oid = analyzer_catalog::of(&name.statement, catalog)?.find(class, name, facts)?;
+            let oid = analyzer_catalog::of(&name.statement, catalog)?.find(class, name, session_snapshot)?;
             let found = catalog.securable(oid).filter(|found| all_privileges(found.class) == all_privileges(class));
             let found =
                 found.ok_or_else(|| SqlError::unsupported("an owner or a privilege of a part of another object"))?;
@@ -127,12 +127,14 @@ pub fn run(
     pending: &mut PendingDdl,
     change: &AclChange,
     names: &[ObjectName],
-    facts: &pg::SessionSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     let catalog = Arc::clone(&pending.catalog);
     check_grantor(&catalog, change)?;
-    let objects =
-        names.iter().map(|name| resolve(&catalog, change.class, name, facts)).collect::<SqlResult<Vec<_>>>()?;
+    let objects = names
+        .iter()
+        .map(|name| resolve(&catalog, change.class, name, session_snapshot))
+        .collect::<SqlResult<Vec<_>>>()?;
     let mut granting = GrantExecution::new(&catalog, change)?;
     // GRANT … ON TABLE also accepts sequences.
     let wanted = RequestedPrivileges::of(

@@ -47,7 +47,7 @@ pub async fn run(
     gateway: &Gateway,
     pending: &mut PendingDdl,
     statement: &PolicyStatement,
-    facts: &pg::SessionSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     let PolicyStatement { name, action, .. } = statement;
     let skips = matches!(action, PolicyAction::Drop { if_exists: true });
@@ -88,7 +88,7 @@ pub async fn run(
             notices.extend(set_roles(&pending.catalog, &mut policy, clauses)?);
             for (kept, text) in [(&mut policy.using, &clauses.using), (&mut policy.check, &clauses.check)] {
                 let Some(text) = text else { continue };
-                let old = kept.replace(keep_condition(gateway, pending, (&table, text), facts).await?);
+                let old = kept.replace(keep_condition(gateway, pending, (&table, text), session_snapshot).await?);
                 old.into_iter().for_each(|old| pending.drop_object(old));
             }
         }
@@ -136,12 +136,12 @@ async fn keep_condition(
     gateway: &Gateway,
     pending: &mut PendingDdl,
     (table, text): (&Table, &str),
-    facts: &pg::SessionSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<u32> {
     let name = format!("{CONDITION}{}_", gateway.new_ids(1).await?);
     let (schema, own) = (quoted(&table.schema), quoted(&table.name));
     let view = format!("CREATE VIEW {INFORMATION_SCHEMA}.{name} AS SELECT FROM ONLY {schema}.{own} WHERE {text}");
-    object::define(gateway, pending, &view, facts).await.map_err(|error| {
+    object::define(gateway, pending, &view, session_snapshot).await.map_err(|error| {
         let message = error.message.replace("of WHERE", "of POLICY").replace("in WHERE", "in policy expressions");
         error.with_message(message).without_position()
     })?;

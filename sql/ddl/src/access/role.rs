@@ -348,7 +348,7 @@ fn set(
     if options.has_sysid {
         notices.push(notice("SYSID can no longer be specified"));
     }
-    for (said, kept) in [
+    for (requested, kept) in [
         (options.superuser, &mut role.superuser),
         (options.inherit, &mut role.inherit),
         (options.create_role, &mut role.create_role),
@@ -357,7 +357,7 @@ fn set(
         (options.replication, &mut role.replication),
         (options.bypass_rls, &mut role.bypass_rls),
     ] {
-        *kept = said.unwrap_or(*kept);
+        *kept = requested.unwrap_or(*kept);
     }
     if let Some(limit) = options.connection_limit {
         if limit < -1 {

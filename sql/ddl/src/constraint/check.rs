@@ -17,14 +17,14 @@ use crate::PendingDdl;
 pub fn described(
     pending: &PendingDdl,
     table: &TableDescriptor,
-    said: CheckClause,
+    clause: CheckClause,
     id: u32,
     taken: &[String],
 ) -> SqlResult<CheckDescriptor> {
-    if has_subquery(&said.expr) {
+    if has_subquery(&clause.expr) {
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot use subquery in check constraint"));
     }
-    let (catalog, expr) = (&pending.catalog, pending.bind(table, TextKind::Expression, &said.expr)?);
+    let (catalog, expr) = (&pending.catalog, pending.bind(table, TextKind::Expression, &clause.expr)?);
     let columns = columns_of(&expr);
     if let Some(name) = columns.iter().find(|name| table.position(name).is_none() && *name != "tableoid") {
         let message = format!("system column \"{name}\" reference in check constraint is invalid");
@@ -34,7 +34,7 @@ pub fn described(
         });
     }
     Expression::check(&expr, &catalog.saying(table, &expr))?;
-    let name = match said.name {
+    let name = match clause.name {
         Some(name) if taken.contains(&name) => {
             let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
             return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
@@ -46,5 +46,5 @@ pub fn described(
             catalog.free_name(&table.schema, [&table.name, column], "check", taken)
         }
     };
-    Ok(CheckDescriptor { id, name, expr, not_valid: false, no_inherit: said.no_inherit })
+    Ok(CheckDescriptor { id, name, expr, not_valid: false, no_inherit: clause.no_inherit })
 }

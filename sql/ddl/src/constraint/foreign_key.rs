@@ -24,13 +24,13 @@ use crate::{PendingDdl, index::joined};
 fn parent_of<'a>(
     catalog: &'a CatalogSnapshot,
     child: &'a TableDescriptor,
-    said: &ForeignKeyClause,
+    clause: &ForeignKeyClause,
 ) -> SqlResult<&'a TableDescriptor> {
-    let schema = said.parent.schema.as_deref();
-    if said.parent.name == child.name && schema.is_none_or(|schema| schema == child.schema) {
+    let schema = clause.parent.schema.as_deref();
+    if clause.parent.name == child.name && schema.is_none_or(|schema| schema == child.schema) {
         return Ok(child);
     }
-    catalog.resolve(schema, &said.parent.name).map(|table| &**table)
+    catalog.resolve(schema, &clause.parent.name).map(|table| &**table)
 }
 
 /// Builds the descriptor of a new foreign key of `child`. `taken` are the names of other constraints that are being
@@ -38,13 +38,13 @@ fn parent_of<'a>(
 pub fn described(
     catalog: &CatalogSnapshot,
     child: &TableDescriptor,
-    said: &ForeignKeyClause,
+    clause: &ForeignKeyClause,
     id: u32,
     taken: &[String],
 ) -> SqlResult<ForeignKeyDescriptor> {
-    let parent = parent_of(catalog, child, said)?;
-    let columns = positions(child, &said.columns)?;
-    let (referenced, index) = match said.referenced.is_empty() {
+    let parent = parent_of(catalog, child, clause)?;
+    let columns = positions(child, &clause.columns)?;
+    let (referenced, index) = match clause.referenced.is_empty() {
         true if parent.primary_key.is_some() => (parent.key.clone(), PRIMARY_INDEX),
         true if parent.has_primary_key() => return Err(never_sure(parent, "primary key")),
         true => {
@@ -52,7 +52,7 @@ pub fn described(
             return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
         }
         false => {
-            let referenced = positions(parent, &said.referenced)?;
+            let referenced = positions(parent, &clause.referenced)?;
             if (1..referenced.len()).any(|at| referenced[..at].contains(&referenced[at])) {
                 let message = "foreign key referenced-columns list must not contain duplicates";
                 return Err(SqlError::new(SqlState::INVALID_FOREIGN_KEY, message));
@@ -65,26 +65,26 @@ pub fn described(
         let message = "number of referencing and referenced columns for foreign key disagree";
         return Err(SqlError::new(SqlState::INVALID_FOREIGN_KEY, message));
     }
-    let name = named(catalog, child, said.name.as_ref(), &columns, taken)?;
+    let name = named(catalog, child, clause.name.as_ref(), &columns, taken)?;
     for (own, other) in columns.iter().zip(&referenced) {
         check_types(&name, (child, *own), (parent, *other))?;
     }
     check_persistence(child, parent)?;
     if columns.iter().any(|at| child.columns[*at].generated.is_some()) {
-        check_not_assigned(said)?;
+        check_not_assigned(clause)?;
     }
     Ok(ForeignKeyDescriptor {
         id,
         name,
-        set_on_delete: set_on_delete(child, said)?,
+        set_on_delete: set_on_delete(child, clause)?,
         columns,
         parent: parent.id,
         referenced,
         index,
-        match_full: said.match_full,
-        on_update: said.on_update,
-        on_delete: said.on_delete,
-        deferral: said.deferral,
+        match_full: clause.match_full,
+        on_update: clause.on_update,
+        on_delete: clause.on_delete,
+        deferral: clause.deferral,
         validated: true,
     })
 }
@@ -124,8 +124,8 @@ pub(crate) fn check_logging(catalog: &CatalogSnapshot, table: &TableDescriptor, 
 }
 
 /// Fails with 42601 if an action would assign to the referencing columns, of which one is generated.
-fn check_not_assigned(said: &ForeignKeyClause) -> SqlResult<()> {
-    let event = match (said.on_update, said.on_delete) {
+fn check_not_assigned(clause: &ForeignKeyClause) -> SqlResult<()> {
+    let event = match (clause.on_update, clause.on_delete) {
         (Action::Cascade | Action::SetNull | Action::SetDefault, _) => "UPDATE",
         (_, Action::SetNull | Action::SetDefault) => "DELETE",
         _ => return Ok(()),
@@ -144,13 +144,13 @@ pub(crate) fn not_alterable((table, name): (&Table, &str), (root, key): (&Table,
         .with_hint("You may alter the constraint it derives from, instead.")
 }
 
-fn set_on_delete(child: &TableDescriptor, said: &ForeignKeyClause) -> SqlResult<Vec<usize>> {
-    positions(child, &said.set_on_delete)?;
-    if let Some(other) = said.set_on_delete.iter().find(|name| !said.columns.contains(name)) {
+fn set_on_delete(child: &TableDescriptor, clause: &ForeignKeyClause) -> SqlResult<Vec<usize>> {
+    positions(child, &clause.set_on_delete)?;
+    if let Some(other) = clause.set_on_delete.iter().find(|name| !clause.columns.contains(name)) {
         let message = format!("column \"{other}\" referenced in ON DELETE SET action must be part of foreign key");
         return Err(SqlError::new(SqlState("42P10"), message));
     }
-    Ok((0..said.columns.len()).filter(|place| said.set_on_delete.contains(&said.columns[*place])).collect())
+    Ok((0..clause.columns.len()).filter(|place| clause.set_on_delete.contains(&clause.columns[*place])).collect())
 }
 
 fn positions(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<usize>> {
@@ -192,11 +192,11 @@ fn unique_index(parent: &TableDescriptor, columns: &[usize]) -> SqlResult<u32> {
 fn named(
     catalog: &CatalogSnapshot,
     child: &TableDescriptor,
-    said: Option<&String>,
+    explicit_name: Option<&String>,
     columns: &[usize],
     taken: &[String],
 ) -> SqlResult<String> {
-    match said {
+    match explicit_name {
         Some(name) if child.has_constraint(name) || taken.contains(name) => {
             let message = format!("constraint \"{name}\" for relation \"{}\" already exists", child.name);
             Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message))
@@ -289,15 +289,15 @@ pub async fn add(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,
     child: &Table,
-    said: &ForeignKeyClause,
+    clause: &ForeignKeyClause,
     (unchecked, transaction): (bool, &DdlTransaction<'_>),
 ) -> SqlResult<()> {
     let id = gateway.new_ids(1).await?;
-    let key = ForeignKeyDescriptor { validated: !unchecked, ..described(&pending.catalog, child, said, id, &[])? };
+    let key = ForeignKeyDescriptor { validated: !unchecked, ..described(&pending.catalog, child, clause, id, &[])? };
     if unchecked && child.family.partitioned_by.is_some() {
         let message = format!(
             "cannot add NOT VALID foreign key on partitioned table \"{}\" referencing relation \"{}\"",
-            child.name, said.parent.name
+            child.name, clause.parent.name
         );
         return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
             .with_detail("This feature is not yet supported on partitioned tables."));

@@ -184,12 +184,12 @@ async fn add_check(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,
     table: &Table,
-    said: CheckClause,
+    clause: CheckClause,
     (not_valid, transaction): (bool, &DdlTransaction<'_>),
 ) -> SqlResult<()> {
     let id = gateway.new_ids(1).await?;
     let taken: Vec<String> = names_of(table);
-    let described = CheckDescriptor { not_valid, ..check::described(pending, table, said, id, &taken)? };
+    let described = CheckDescriptor { not_valid, ..check::described(pending, table, clause, id, &taken)? };
     if !not_valid {
         check_rows(gateway, pending, table, (&described, transaction)).await?;
     }

@@ -83,7 +83,7 @@ fn reads(table: &TableDescriptor, id: u32, columns: &[&str]) -> bool {
 /// Returns the object id and the text of each comment on the index or constraint of `table` that has this oid.
 fn notes(catalog: &CatalogSnapshot, table: &TableDescriptor, oid: u32) -> Vec<(u32, String)> {
     let all = catalog.users_of(table.id).filter_map(|note| Some((note.id, read_note(catalog, note)?)));
-    all.filter(|(_, said)| said.subject.oid == oid).map(|(id, said)| (id, said.text)).collect()
+    all.filter(|(_, comment)| comment.subject.oid == oid).map(|(id, comment)| (id, comment.text)).collect()
 }
 
 /// Returns what may differ between an index and those attached to it: the order of each key, and the parameters.

@@ -21,7 +21,7 @@ pub(crate) async fn run(
     gateway: &Gateway,
     pending: &mut PendingDdl,
     (parsed, statement): (&pg::ParsedStatement, OperatorClassStatement),
-    facts: &pg::SessionSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<()> {
     let before = Arc::clone(&pending.catalog);
     if !before.is_superuser() {
@@ -30,7 +30,9 @@ pub(crate) async fn run(
     }
     let id = gateway.new_ids(2).await?;
     let mut names = Arc::unwrap_or_clone(analyzer_catalog::for_operator_classes(parsed.text(), &before)?);
-    names.define_operator_class(parsed, id, facts).map_err(|error| SqlError::located(error, parsed.text()))?;
+    names
+        .define_operator_class(parsed, id, session_snapshot)
+        .map_err(|error| SqlError::located(error, parsed.text()))?;
     let existing =
         [ObjectKind::OperatorFamily, ObjectKind::OperatorClass].into_iter().flat_map(|kind| before.of_kind(kind));
     let existing = Vec::from_iter(existing.filter(|object| object.extension.is_none()).map(|object| object.id));

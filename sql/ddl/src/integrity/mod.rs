@@ -199,7 +199,8 @@ impl TableCheck<'_> {
     }
 
     fn check_domains(&mut self, rows: &[Vec<Datum>]) {
-        let (target, catalog, facts) = (self.target, self.catalog, values::facts(self.settings, self.settings.now_us));
+        let (target, catalog, session_snapshot) =
+            (self.target, self.catalog, values::session_snapshot(self.settings, self.settings.now_us));
         for (at, column) in target.table.visible() {
             let (column_type, oid) = (column.column_type, column.column_type.pg_type.oid());
             if !catalog.has_domain(oid) {
@@ -207,7 +208,7 @@ impl TableCheck<'_> {
             }
             for row in rows {
                 let value = values::value(&row[at], column_type);
-                match value.and_then(|value| Ok(pg::io::check_domain(oid, &value, &facts)?)) {
+                match value.and_then(|value| Ok(pg::io::check_domain(oid, &value, &session_snapshot)?)) {
                     // Skip the column if its domain constraint reads tables, because such a constraint cannot be
                     // evaluated here.
                     Err(error) if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => break,

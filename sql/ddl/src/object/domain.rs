@@ -62,7 +62,7 @@ fn bound(
     catalog: &CatalogSnapshot,
     id: u32,
     change: &DomainChange,
-    facts: &pg::SessionSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<DomainChange> {
     let mut change = change.clone();
     let (kind, text) = match (&mut change, analyzer_catalog::about(id, catalog)?.domain_base(id)) {
@@ -71,14 +71,14 @@ fn bound(
         _ => return Ok(change),
     };
     let names = analyzer_catalog::for_expression(text, id, catalog)?;
-    *text = names.bind_text(None, (kind, text), facts, &names)?;
+    *text = names.bind_text(None, (kind, text), session_snapshot, &names)?;
     Ok(change)
 }
 
 /// Runs ALTER DOMAIN, adding its changes to `pending`. Returns the notice for the client, if any.
 pub async fn alter(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterDomain) -> SqlResult<Option<SqlError>> {
     let old = Arc::clone(find(&pending.catalog, alter)?);
-    let change = bound(&pending.catalog, old.id, &alter.change, place.facts)?;
+    let change = bound(&pending.catalog, old.id, &alter.change, place.session_snapshot)?;
     let clauses = match analyzer_catalog::about(old.id, &pending.catalog)?
         .deparsing_aliases(None)?
         .altered_domain(old.id, &change)
@@ -103,12 +103,13 @@ pub async fn alter(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterD
     let parsed = pg::parse(&create(&name))?.pop().ok_or_else(unmade)?;
     let mut names = Arc::unwrap_or_clone(analyzer_catalog::of(parsed.text(), &pending.catalog)?);
     names.add_aliases(&clauses)?;
-    let facts = pg::SessionSnapshot::without_path().with_markers(&clauses);
-    let defined = names.define(&parsed, id, &facts);
+    let session_snapshot = pg::SessionSnapshot::without_path().with_markers(&clauses);
+    let defined = names.define(&parsed, id, &session_snapshot);
     let defined = defined
         .map_err(|error| SqlError::from(error.clone()).with_message(error.message().replace(&name, &old.name)))?;
     crate::access::authorize::definition(&pending.catalog, &defined, (id, &names))?;
-    let made = names.bind_object(id, &[(parsed.text(), &facts)], &names, binding::RenameMode::References)?.object;
+    let made =
+        names.bind_object(id, &[(parsed.text(), &session_snapshot)], &names, binding::RenameMode::References)?.object;
     let before = analyzer_catalog::about(old.id, &pending.catalog)?;
     let further = before.after_domain_definition(old.id, alter)?;
     // Stored values are validated as they are for a new constraint.

@@ -29,12 +29,14 @@ pub async fn run(
     gateway: &Gateway,
     pending: &mut PendingDdl,
     statement: Statement,
-    facts: &pg::SessionSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     match statement {
-        Statement::Create(create) => self::create(gateway, pending, &create, facts).await,
+        Statement::Create(create) => self::create(gateway, pending, &create, session_snapshot).await,
         Statement::Drop { .. } => Err(SqlError::internal("DROP EXTENSION is a request to drop")),
-        Statement::Update { name, version } => update(gateway, pending, (&name, version.as_deref()), facts).await,
+        Statement::Update { name, version } => {
+            update(gateway, pending, (&name, version.as_deref()), session_snapshot).await
+        }
         // Old dumps contain COMMENT ON EXTENSION plpgsql. Accept and ignore it.
         Statement::Comment { name, .. } if name == LANGUAGE => Ok(Vec::new()),
         Statement::Comment { name, text } => {
@@ -79,13 +81,13 @@ fn check_version(extension: &Extension, version: Option<&str>) -> SqlResult<()> 
 fn schema_for(
     catalog: &catalog::CatalogSnapshot,
     create: &CreateExtension,
-    facts: &pg::SessionSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<String> {
     let missing = |message: &str| SqlError::new(SqlState::INVALID_SCHEMA_NAME, message);
     match &create.schema {
         Some(schema) if !catalog.has_schema(schema) => Err(missing(&format!("schema \"{schema}\" does not exist"))),
         Some(schema) => Ok(schema.clone()),
-        None => facts
+        None => session_snapshot
             .schemas
             .first()
             .filter(|first| *first != catalog::name::INFORMATION_SCHEMA)
@@ -98,7 +100,7 @@ async fn create(
     gateway: &Gateway,
     pending: &mut PendingDdl,
     create: &CreateExtension,
-    facts: &pg::SessionSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     let name = &create.name;
     if name == LANGUAGE || pending.catalog.of_kind(pg::ObjectKind::Extension).any(|known| known.name == *name) {
@@ -108,7 +110,7 @@ async fn create(
             false => Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message)),
         };
     }
-    let schema = schema_for(&pending.catalog, create, facts)?;
+    let schema = schema_for(&pending.catalog, create, session_snapshot)?;
     let Some(extension) = pg::extensions::named(name) else {
         let known: Vec<&str> = pg::extensions::ALL.iter().map(|known| known.name).collect();
         let message = format!("extension \"{name}\" is not available");
@@ -139,7 +141,7 @@ async fn create(
         is_bound: false,
         properties: None,
     };
-    add_members(pending, &object, (id + 1, &statements), facts)?;
+    add_members(pending, &object, (id + 1, &statements), session_snapshot)?;
     pending.put_object(Arc::new(object));
     Ok(Vec::new())
 }
@@ -149,7 +151,7 @@ async fn update(
     gateway: &Gateway,
     pending: &mut PendingDdl,
     (name, version): (&str, Option<&str>),
-    facts: &pg::SessionSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     let (object, known) = resolve(&pending.catalog, name)?;
     check_version(known, version)?;
@@ -163,7 +165,7 @@ async fn update(
         return Ok(vec![notice(SqlState::SUCCESS, message)]);
     }
     let first_id = gateway.new_ids(missing.len() as u32).await?;
-    add_members(pending, &object, (first_id, &missing), facts)?;
+    add_members(pending, &object, (first_id, &missing), session_snapshot)?;
     // The new version makes concurrent updates of the extension conflict.
     pending.put_object(Arc::new(ObjectDescriptor { version: object.version + 1, ..(*object).clone() }));
     Ok(Vec::new())
@@ -174,24 +176,24 @@ fn add_members(
     pending: &mut PendingDdl,
     extension: &ObjectDescriptor,
     (first_id, statements): (u32, &[pg::ParsedStatement]),
-    facts: &pg::SessionSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<()> {
     let mut names = Arc::unwrap_or_clone(analyzer_catalog::for_definition(
         &Vec::from_iter(statements.iter().map(pg::ParsedStatement::text)).join(";"),
         &pending.catalog,
     )?);
-    let facts = pg::SessionSnapshot { schemas: vec![extension.schema.clone()], ..facts.clone() };
+    let session_snapshot = pg::SessionSnapshot { schemas: vec![extension.schema.clone()], ..session_snapshot.clone() };
     let mut made = Vec::new();
     for (id, statement) in (first_id..).zip(statements) {
         let nothing = || SqlError::internal(format!("{} makes nothing of a statement", extension.name));
-        let object = names.define(statement, id, &facts)?.made.ok_or_else(nothing)?;
+        let object = names.define(statement, id, &session_snapshot)?.made.ok_or_else(nothing)?;
         made.push(ObjectDescriptor {
             id,
             kind: object.kind,
             name: object.name,
             version: 1,
             statements: vec![statement.text().to_owned()],
-            path: facts.schemas.clone(),
+            path: session_snapshot.schemas.clone(),
             objects: object.objects,
             others: object.others,
             extension: Some(extension.id),

@@ -28,19 +28,22 @@ use crate::access::authorize;
 /// includes the temporary schemas.
 pub(crate) fn names_for(
     parsed: &pg::ParsedStatement,
-    facts: &pg::SessionSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
     catalog: &CatalogSnapshot,
 ) -> SqlResult<pg::AnalyzerCatalog> {
     let names = match parsed.stands_alone() {
         true => analyzer_catalog::for_definition(parsed.text(), catalog)?,
         false => analyzer_catalog::for_change(parsed, catalog)?,
     };
-    with_temporary(names, facts)
+    with_temporary(names, session_snapshot)
 }
 
-fn with_temporary(names: Arc<pg::AnalyzerCatalog>, facts: &pg::SessionSnapshot) -> SqlResult<pg::AnalyzerCatalog> {
+fn with_temporary(
+    names: Arc<pg::AnalyzerCatalog>,
+    session_snapshot: &pg::SessionSnapshot,
+) -> SqlResult<pg::AnalyzerCatalog> {
     let mut names = Arc::unwrap_or_clone(names);
-    for temporary in facts.schemas.iter().filter(|schema| schema.starts_with(TEMPORARY)) {
+    for temporary in session_snapshot.schemas.iter().filter(|schema| schema.starts_with(TEMPORARY)) {
         names.add_schema(temporary)?;
     }
     Ok(names)
@@ -63,17 +66,18 @@ pub async fn define(
     gateway: &Gateway,
     pending: &mut PendingDdl,
     sql: &str,
-    facts: &pg::SessionSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
-    let is_schema =
-        |name: &str| pending.catalog.has_schema(name) && !pending.catalog.has_relation(&facts.database, name);
-    let local = pg::qualifiers::without_database(sql, &facts.database, is_schema);
+    let is_schema = |name: &str| {
+        pending.catalog.has_schema(name) && !pending.catalog.has_relation(&session_snapshot.database, name)
+    };
+    let local = pg::qualifiers::without_database(sql, &session_snapshot.database, is_schema);
     let parsed = parsed(local.as_deref().unwrap_or(sql))?;
     if let Some(statement) = pg::extensions::Statement::of(&parsed)? {
-        return extension::run(gateway, pending, statement, facts).await;
+        return extension::run(gateway, pending, statement, session_snapshot).await;
     }
     if let Some(statement) = pg::OperatorClassStatement::of(&parsed) {
-        return crate::index::operator_class::run(gateway, pending, (&parsed, statement), facts)
+        return crate::index::operator_class::run(gateway, pending, (&parsed, statement), session_snapshot)
             .await
             .map(|()| Vec::new());
     }
@@ -83,18 +87,18 @@ pub async fn define(
     {
         return comment::put(pending, id, found, text).map(|()| Vec::new());
     }
-    let mut names = names_for(&parsed, facts, &pending.catalog)?;
+    let mut names = names_for(&parsed, session_snapshot, &pending.catalog)?;
     let before = names.clone();
-    let defined = names.define(&parsed, id, facts).map_err(|error| SqlError::located(error, sql))?;
+    let defined = names.define(&parsed, id, session_snapshot).map_err(|error| SqlError::located(error, sql))?;
     if !defined.dropped.is_empty() {
         return Err(SqlError::unsupported("CASCADE in ALTER"));
     }
     // CREATE TYPE … AS RANGE also creates a multirange type, whose name is not in the statement's text. Check that name
     // for collisions too.
     for other in defined.made.iter().filter(|made| made.kind == ObjectKind::Type).flat_map(|made| &made.others) {
-        let said = format!("{} {}", parsed.text(), pg::quoted(other));
-        with_temporary(analyzer_catalog::for_definition(&said, &pending.catalog)?, facts)?
-            .define(&parsed, id, facts)?;
+        let statement_text = format!("{} {}", parsed.text(), pg::quoted(other));
+        with_temporary(analyzer_catalog::for_definition(&statement_text, &pending.catalog)?, session_snapshot)?
+            .define(&parsed, id, session_snapshot)?;
     }
     let is_temporary = |id: &u32| pending.catalog.by_id(*id).is_some_and(|table| table.schema.starts_with(TEMPORARY));
     let generated = defined.made.as_ref().filter(|made| made.kind.has_generated_definition());
@@ -103,7 +107,11 @@ pub async fn define(
     }
     check_transition_table(&pending.catalog, &parsed)?;
     authorize::definition(&pending.catalog, &defined, (id, &names))?;
-    defined.changed.iter().chain([&id]).try_for_each(|view| names.check_view_collations(*view, &before, facts))?;
+    defined
+        .changed
+        .iter()
+        .chain([&id])
+        .try_for_each(|view| names.check_view_collations(*view, &before, session_snapshot))?;
     if let Some((schema, name)) = renamed_schema(&pending.catalog, &defined, &names) {
         return schema::rename(pending, &schema, &name).map(|()| Vec::new());
     }
@@ -116,16 +124,16 @@ pub async fn define(
         // Store only the new object's CREATE statement. Loading the object replays that statement, which also repeats
         // its side effects on other objects, such as renaming an array type.
         Some(made) => {
-            let empty = ObjectDescriptor::new(id, made, Vec::new(), facts.schemas.clone());
-            let (new, bound) = with_statement(empty, (parsed.text(), facts), [&before, &names])?;
+            let empty = ObjectDescriptor::new(id, made, Vec::new(), session_snapshot.schemas.clone());
+            let (new, bound) = with_statement(empty, (parsed.text(), session_snapshot), [&before, &names])?;
             pending.put_object(new);
             bound.iter().try_for_each(|bound| pending.catalog.check_bound(id, bound))?;
         }
-        None => change_objects(pending, &defined.changed, (&parsed, facts), [&before, &names])?,
+        None => change_objects(pending, &defined.changed, (&parsed, session_snapshot), [&before, &names])?,
     }
     check_remade(&pending.catalog, defined.changed.iter().copied().chain([id]))?;
     let mut written = defined.changed.iter().filter(|_| parsed.replaces()).chain([&id]);
-    written.try_for_each(|id| trial::check(&pending.catalog, *id, &names, facts))?;
+    written.try_for_each(|id| trial::check(&pending.catalog, *id, &names, session_snapshot))?;
     let located = |message: pg::Error| match message.position().and_then(|at| sql.get(..at)) {
         Some(before) => notice(message).with_position(before.chars().count() as u32 + 1),
         None => notice(message),
@@ -159,11 +167,11 @@ fn restore_public(pending: &mut PendingDdl) {
 /// after the statement.
 fn with_statement(
     object: ObjectDescriptor,
-    (text, facts): (&str, &pg::SessionSnapshot),
+    (text, session_snapshot): (&str, &pg::SessionSnapshot),
     names: [&pg::AnalyzerCatalog; 2],
 ) -> SqlResult<(Object, Option<BoundObject>)> {
     if object.is_bindable() {
-        let bound = object.bind(Some((text, facts)), names)?;
+        let bound = object.bind(Some((text, session_snapshot)), names)?;
         return Ok((Arc::new(object.with_bound(&bound)), Some(bound)));
     }
     let now = names[1].object(object.id).ok_or_else(|| SqlError::internal("a changed object has gone"))?;
@@ -181,16 +189,16 @@ fn with_statement(
 fn change_objects(
     pending: &mut PendingDdl,
     changed: &[u32],
-    (parsed, facts): (&pg::ParsedStatement, &pg::SessionSnapshot),
+    (parsed, session_snapshot): (&pg::ParsedStatement, &pg::SessionSnapshot),
     names: [&pg::AnalyzerCatalog; 2],
 ) -> SqlResult<()> {
     let (catalog, mut objects, mut bindings) = (Arc::clone(&pending.catalog), Vec::new(), Vec::new());
     for old in changed.iter().filter(|id| names[1].object(**id).is_some()).filter_map(|id| catalog.object(*id)) {
         let mut next = ObjectDescriptor { version: old.version + 1, ..ObjectDescriptor::clone(old) };
         if parsed.replaces() {
-            (next.statements, next.path) = (Vec::new(), facts.schemas.clone());
+            (next.statements, next.path) = (Vec::new(), session_snapshot.schemas.clone());
         }
-        let (new, bound) = with_statement(next, (parsed.text(), facts), names)?;
+        let (new, bound) = with_statement(next, (parsed.text(), session_snapshot), names)?;
         objects.push(new);
         bindings.extend(bound.map(|bound| (old.id, bound)));
     }
@@ -253,8 +261,8 @@ pub fn check_apart(catalog: &CatalogSnapshot, changed: &[u32]) -> SqlResult<()> 
 pub(crate) fn notice(error: pg::Error) -> SqlError {
     let severity = if error.is_notice() { Severity::Notice } else { Severity::Warning };
     let (detail, hint) = (error.detail().map(ToOwned::to_owned), error.hint().map(ToOwned::to_owned));
-    let said = SqlError::from(error);
-    let mut notice = SqlError::notice(severity, said.sqlstate, said.message.clone());
+    let sql_error = SqlError::from(error);
+    let mut notice = SqlError::notice(severity, sql_error.sqlstate, sql_error.message.clone());
     if let Some(detail) = detail {
         notice = notice.with_detail(detail);
     }

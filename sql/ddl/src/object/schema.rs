@@ -45,7 +45,9 @@ pub fn rename(pending: &mut PendingDdl, schema: &Object, new: &str) -> SqlResult
     let mut tables = Vec::new();
     for known in before.tables() {
         let mut now = TableDescriptor { schema: name(&known.schema), ..TableDescriptor::clone(known) };
-        now.texts_mut().into_iter().try_for_each(|(_, said)| text(said).map(|changed| *said = changed))?;
+        now.texts_mut()
+            .into_iter()
+            .try_for_each(|(_, stored_text)| text(stored_text).map(|changed| *stored_text = changed))?;
         if now.schema != known.schema || !now.expressions().eq(known.expressions()) {
             pending.put(Arc::new(TableDescriptor { version: known.version + 1, ..now }));
             tables.push(known.id);

@@ -169,10 +169,10 @@ pub async fn set_options(
     gateway: &Gateway,
     pending: &mut PendingDdl,
     old: &Sequence,
-    said: &SequenceOptions,
+    options: &SequenceOptions,
 ) -> SqlResult<()> {
-    let mut new = altered(old, said, &pending.catalog)?;
-    if let Some(column) = &said.owner {
+    let mut new = altered(old, options, &pending.catalog)?;
+    if let Some(column) = &options.owner {
         if let Some(table) = old.owner.and_then(|owner| pending.catalog.by_id(owner.table))
             && is_of_identity(&pending.catalog, old)
         {
@@ -182,7 +182,7 @@ pub async fn set_options(
         new.owner = column.as_ref().map(|column| owner(&pending.catalog, column, &old.schema)).transpose()?;
     }
     let value = store::withdraw_tickets(gateway.client(), old).await?;
-    match said.restart {
+    match options.restart {
         Some(to) => restart(gateway, &mut new, to).await?,
         None => check(new.options, value.last, new.pg_type)?,
     }
@@ -238,31 +238,31 @@ pub(crate) fn put(pending: &mut PendingDdl, old: &Sequence, new: SequenceDescrip
 /// Returns the sequence with the options of ALTER SEQUENCE applied. Omitted options keep their values.
 fn altered(
     old: &SequenceDescriptor,
-    said: &SequenceOptions,
+    bound: &SequenceOptions,
     catalog: &CatalogSnapshot,
 ) -> SqlResult<SequenceDescriptor> {
     let mut new = old.clone();
     new.version += 1;
-    new.pg_type = type_of(said, catalog)?.unwrap_or(old.pg_type);
+    new.pg_type = type_of(bound, catalog)?.unwrap_or(old.pg_type);
     let options = &mut new.options;
-    options.increment = said.increment.unwrap_or(options.increment);
+    options.increment = bound.increment.unwrap_or(options.increment);
     let ((old_low, old_high), (low, high)) = (limits(old.pg_type), limits(new.pg_type));
     // If the data type changes, a MINVALUE or MAXVALUE that was the old type's limit becomes the new type's limit.
     let (min, max) = if options.increment < 0 { (low, -1) } else { (1, high) };
     let follows = new.pg_type != old.pg_type;
-    options.min = match said.min {
-        Some(said) => said.unwrap_or(min),
+    options.min = match bound.min {
+        Some(bound) => bound.unwrap_or(min),
         None if follows && old.options.min == old_low => low,
         None => options.min,
     };
-    options.max = match said.max {
-        Some(said) => said.unwrap_or(max),
+    options.max = match bound.max {
+        Some(bound) => bound.unwrap_or(max),
         None if follows && old.options.max == old_high => high,
         None => options.max,
     };
-    options.start = said.start.unwrap_or(options.start);
-    options.cache = said.cache.unwrap_or(options.cache);
-    options.cycle = said.cycle.unwrap_or(options.cycle);
+    options.start = bound.start.unwrap_or(options.start);
+    options.cache = bound.cache.unwrap_or(options.cache);
+    options.cycle = bound.cycle.unwrap_or(options.cycle);
     Ok(new)
 }
 

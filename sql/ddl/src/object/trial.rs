@@ -18,22 +18,24 @@ pub(crate) fn check(
     catalog: &Arc<CatalogSnapshot>,
     id: u32,
     names: &AnalyzerCatalog,
-    facts: &SessionSnapshot,
+    session_snapshot: &SessionSnapshot,
 ) -> SqlResult<()> {
-    let facts = SessionSnapshot { user: pg::User::default(), ..facts.clone() };
+    let session_snapshot = SessionSnapshot { user: pg::User::default(), ..session_snapshot.clone() };
     let analysed = match names.trial_text(id) {
         Some(text) => {
             let names = analyzer_catalog::of(&text, catalog);
-            Vec::from_iter(names.map(|names| Statement::of_trial_text(&text, &names, &facts)))
+            Vec::from_iter(names.map(|names| Statement::of_trial_text(&text, &names, &session_snapshot)))
         }
         None if catalog.object(id).is_some_and(|object| object.kind == ObjectKind::Function) => {
             let names = analyzer_catalog::of(&pg::aliases::marker(id), catalog);
-            names.map(|names| Statement::of_trial_call(id, &Runtime::new(&facts, &names, &NoHost))).unwrap_or_default()
+            names
+                .map(|names| Statement::of_trial_call(id, &Runtime::new(&session_snapshot, &names, &NoHost)))
+                .unwrap_or_default()
         }
         None => Vec::new(),
     };
     let plan_all = |statements: pg::Result<Vec<Statement>>| -> SqlResult<()> {
-        statements?.iter().try_for_each(|statement| plan(statement, catalog, &facts))
+        statements?.iter().try_for_each(|statement| plan(statement, catalog, &session_snapshot))
     };
     let mut errors = analysed.into_iter().filter_map(|statements| plan_all(statements).err());
     errors
@@ -42,9 +44,9 @@ pub(crate) fn check(
         .map_or(Ok(()), Err)
 }
 
-fn plan(statement: &Statement, catalog: &Arc<CatalogSnapshot>, facts: &SessionSnapshot) -> SqlResult<()> {
+fn plan(statement: &Statement, catalog: &Arc<CatalogSnapshot>, session_snapshot: &SessionSnapshot) -> SqlResult<()> {
     // Without a host, the planner calls no function of a user.
-    let runtime = Runtime::new(facts, statement.names(), &NoHost);
+    let runtime = Runtime::new(session_snapshot, statement.names(), &NoHost);
     planner::plan(PlanRequest {
         statement,
         catalog,

@@ -42,7 +42,7 @@ pub struct DdlScope<'a> {
     /// The statement's transaction.
     pub transaction: &'a DdlTransaction<'a>,
     /// The session settings used to parse the constants of partition bounds.
-    pub facts: &'a pg::SessionSnapshot,
+    pub session_snapshot: &'a pg::SessionSnapshot,
 }
 
 fn notice(message: String) -> SqlError {
@@ -162,9 +162,9 @@ fn with_inherited(
             all.constraints.extend(definition::foreign_keys(catalog, parent));
         }
     }
-    for (said, column) in create.columns.iter().enumerate() {
+    for (declared_position, column) in create.columns.iter().enumerate() {
         let name = &column.name;
-        if create.columns[..said].iter().any(|known| known.name == *name) {
+        if create.columns[..declared_position].iter().any(|known| known.name == *name) {
             return Err(SqlError::new(
                 SqlState::DUPLICATE_COLUMN,
                 format!("column \"{name}\" specified more than once"),
@@ -172,7 +172,7 @@ fn with_inherited(
         }
         let inherited_at = all.columns.iter().position(|known| known.name == *name).filter(|_| !is_partition);
         notices.extend(inherited_at.map(|at| {
-            match at == said {
+            match at == declared_position {
                 true => notice(format!("merging column \"{name}\" with inherited definition")),
                 false => notice(format!("moving and merging column \"{name}\" with inherited definition"))
                     .with_detail("User-specified column moved to the position of the inherited column."),
@@ -382,7 +382,7 @@ async fn enter(
     }
     let (Some(bound), [parent, ..]) = (bound, parents) else { return Ok(()) };
     let mut names = analyzer_catalog::tree(&pending.catalog, parent.id, Some(table.id))?;
-    let bound = names.become_partition(table.id, parent.id, bound, place.facts)?;
+    let bound = names.become_partition(table.id, parent.id, bound, place.session_snapshot)?;
     change_family(pending, table.id, |family| {
         family.partition = Some(Partition { bound, constraint: String::new() });
     });

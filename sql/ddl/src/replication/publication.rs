@@ -353,7 +353,7 @@ fn column_list(table: &Table, names: &[String]) -> SqlResult<Vec<u32>> {
 fn row_filter(pending: &PendingDdl, table: &Table, filter: &RowFilter, sql: &str) -> SqlResult<String> {
     let (catalog, located) = (&*pending.catalog, |error: pg::Error| SqlError::located(error, sql));
     let names = analyzer_catalog::for_expression(&filter.text, table.id, catalog)?;
-    names.check_row_filter(table.id, filter, &pending.facts).map_err(located)?;
+    names.check_row_filter(table.id, filter, &pending.session_snapshot).map_err(located)?;
     let bound = pending.bind(table, TextKind::Expression, &filter.text)?;
     let mut collations =
         table.read_by(&bound).into_iter().filter_map(|at| table.declared_collation(&table.columns[at]));

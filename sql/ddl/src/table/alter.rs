@@ -55,7 +55,7 @@ pub struct AlterScope<'a> {
     /// The statement's transaction.
     pub transaction: &'a DdlTransaction<'a>,
     /// The session settings used to parse the constants of partition bounds.
-    pub facts: &'a pg::SessionSnapshot,
+    pub session_snapshot: &'a pg::SessionSnapshot,
     /// Whether the statement says ONLY, so that it does not recurse to child tables.
     pub only: bool,
     /// The changes of column types whose rows are still to be converted.
@@ -71,8 +71,9 @@ impl AlterScope<'_> {
         operation: &AlterAction,
     ) -> SqlResult<Vec<SqlError>> {
         use pg::ddl::AlterAction as A;
-        let (&AlterScope { gateway, transaction, facts, only, .. }, catalog) = (self, Arc::clone(&pending.catalog));
-        let (place, mut notices) = (DdlScope { gateway, transaction, facts }, Vec::new());
+        let (&AlterScope { gateway, transaction, session_snapshot, only, .. }, catalog) =
+            (self, Arc::clone(&pending.catalog));
+        let (place, mut notices) = (DdlScope { gateway, transaction, session_snapshot }, Vec::new());
         match operation {
             A::DropColumn { .. } | A::DropConstraint { .. } => {
                 notices =
@@ -112,7 +113,7 @@ impl AlterScope<'_> {
             A::OfType(of) => super::typed_table::set_type(pending, table, of.as_ref())?,
             A::SwitchRule(name, state) => action::switch_rule(pending, table, name, *state)?,
             A::SwitchTriggers(which, verb) => action::switch_triggers(pending, table, (which, verb), only)?,
-            A::Hint(said) => set_hint(pending, table, said)?,
+            A::Hint(hint) => set_hint(pending, table, hint)?,
         }
         if matches!(
             operation,
@@ -407,11 +408,11 @@ fn set_missing(table: &mut TableDescriptor, at: usize, value: &Datum) {
     table.columns[at].missing = (!value.is_null()).then(|| alone(&table.columns[at], value));
 }
 
-fn set_hint(pending: &mut PendingDdl, table: &Table, said: &pg::ddl::Hint) -> SqlResult<()> {
+fn set_hint(pending: &mut PendingDdl, table: &Table, hint: &pg::ddl::Hint) -> SqlResult<()> {
     let mut new = foreign_key::next(table);
-    hint::alter(&mut new, &table.name, said)?;
+    hint::alter(&mut new, &table.name, hint)?;
     pending.put(Arc::new(new));
-    let pg::ddl::Hint::Unlogged(unlogged) = said else { return Ok(()) };
+    let pg::ddl::Hint::Unlogged(unlogged) = hint else { return Ok(()) };
     foreign_key::check_logging(&pending.catalog, table, *unlogged)?;
     crate::object::sequence::follow_persistence(pending, table.id)
 }

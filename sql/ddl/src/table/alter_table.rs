@@ -169,9 +169,9 @@ fn change_other(
         (AlterAction::Rename(name), Some(table), _) => alter::rename_relation(pending, table, &found.name, name)
             .and_then(|()| crate::object::follow(pending, table)),
         (AlterAction::AttachIndex(other), ..) => crate::partition::partition_index::attach(pending, &alter.name, other),
-        (AlterAction::Hint(said), Some(table), _) => {
+        (AlterAction::Hint(hint), Some(table), _) => {
             let mut new = foreign_key::next(table);
-            hint::alter(&mut new, &found.name, said).map(|()| pending.put(Arc::new(new)))
+            hint::alter(&mut new, &found.name, hint).map(|()| pending.put(Arc::new(new)))
         }
         (AlterAction::Rename(name), _, Ok(old)) => sequence::rename(pending, old, name),
         (AlterAction::SetSchema(schema), _, Ok(old)) => sequence::move_to(pending, old, schema),
@@ -195,8 +195,8 @@ pub(crate) async fn run_on(
     (table, only): (&Table, bool),
     actions: &[AlterAction],
 ) -> SqlResult<Vec<SqlError>> {
-    let DdlScope { gateway, transaction, facts } = place;
-    let altering = &AlterScope { gateway, transaction, facts, only, conversions: Conversions::default() };
+    let DdlScope { gateway, transaction, session_snapshot } = place;
+    let altering = &AlterScope { gateway, transaction, session_snapshot, only, conversions: Conversions::default() };
     let actions = &without_superseded(&pending.catalog, table, actions)?;
     let (before, converted) = (Arc::clone(&pending.catalog), read_by_using(table, actions));
     let (mut passes, mut notices) = (BTreeMap::<Pass, VecDeque<AlterAction>>::new(), Vec::new());
@@ -255,7 +255,7 @@ fn hide_missing_values(
         return;
     }
     let zone = &place.transaction.settings.time_zone;
-    let rewritten = super::rewrite_reason::of(before, (table, only), actions, place.facts, zone);
+    let rewritten = super::rewrite_reason::of(before, (table, only), actions, place.session_snapshot, zone);
     for member in members.into_iter().filter(|own| rewritten.iter().any(|(oid, _)| *oid == own.address().oid)) {
         let mut new = foreign_key::next(member);
         new.hide_missing_values();
@@ -317,7 +317,11 @@ async fn change_with_children(
         return Ok(notices);
     }
     if matches!(action, AlterAction::AddConstraint { constraint: Constraint::Key(_), .. }) {
-        let place = DdlScope { gateway: altering.gateway, transaction: altering.transaction, facts: altering.facts };
+        let place = DdlScope {
+            gateway: altering.gateway,
+            transaction: altering.transaction,
+            session_snapshot: altering.session_snapshot,
+        };
         crate::partition::partition_index::extend(place, pending, table, altering.only).await?;
     }
     let members: Vec<u32> = pending.catalog.descendants(table.id).iter().map(|member| member.id).collect();

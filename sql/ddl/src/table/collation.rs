@@ -93,12 +93,12 @@ pub fn of_column(
 pub fn of_result(
     catalog: &CatalogSnapshot,
     (query, types): (&str, &[PgType]),
-    facts: &pg::SessionSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<Option<RelationName>>> {
     let declared = Vec::from_iter(types.iter().map(|own| if *own == PgType::Unknown { 0 } else { own.oid() }));
     let (parsed, names) = (crate::object::parsed(query)?, analyzer_catalog::of(query, catalog)?);
     // Statements such as SHOW have a result, but are not queries.
-    let Ok(statement) = pg::Statement::new(&parsed, Arc::clone(&names), &declared, true, facts) else {
+    let Ok(statement) = pg::Statement::new(&parsed, Arc::clone(&names), &declared, true, session_snapshot) else {
         return Ok(Vec::new());
     };
     let mut clauses = Vec::new();

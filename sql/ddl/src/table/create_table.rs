@@ -102,9 +102,9 @@ fn add_references(
     let used = table.checks.iter().map(|check| check.id).chain(table.indexes.iter().map(|index| index.id));
     let drawn = table.columns.iter().filter_map(|column| column.sequence);
     let mut id = used.chain(drawn).chain([table.id]).max().unwrap_or(table.id);
-    for said in references {
+    for clause in references {
         id += 1;
-        let key = foreign_key::described(catalog, table, said, id, &[])?;
+        let key = foreign_key::described(catalog, table, clause, id, &[])?;
         if key.parent == table.id {
             table.family.referrers = vec![table.id];
         }
@@ -155,9 +155,9 @@ async fn made(
         names.push(index.name.clone());
         table.indexes.push(index);
     }
-    for said in checks {
+    for clause in checks {
         id += 1;
-        let check = check::described(pending, &table, said, id, &names[1..])?;
+        let check = check::described(pending, &table, clause, id, &names[1..])?;
         names.push(check.name.clone());
         table.checks.push(check);
     }
@@ -190,14 +190,16 @@ pub(crate) fn owned_sequence(
     sequence.schema.clone_from(&table.schema);
     sequence.name = match options.name.clone() {
         None => catalog.free_name(&table.schema, [&table.name, &column.name], "seq", taken),
-        Some(said) if said.schema.as_ref().is_some_and(|schema| *schema != table.schema) => {
+        Some(explicit_name) if explicit_name.schema.as_ref().is_some_and(|schema| *schema != table.schema) => {
             let message = "sequence must be in same schema as table it is linked to";
             return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
-        Some(said) if taken.contains(&said.name) || catalog.has_relation(&table.schema, &said.name) => {
-            return Err(store::duplicate_relation(&said.name));
+        Some(explicit_name)
+            if taken.contains(&explicit_name.name) || catalog.has_relation(&table.schema, &explicit_name.name) =>
+        {
+            return Err(store::duplicate_relation(&explicit_name.name));
         }
-        Some(said) => said.name,
+        Some(explicit_name) => explicit_name.name,
     };
     (sequence.id, sequence.value_id) = (id, id);
     sequence.owner = Some(Owner { table: table.id, column: column.id });
@@ -283,9 +285,9 @@ fn describe(
 
 /// Removes each UNIQUE constraint that duplicates the primary key or an earlier UNIQUE. If the remaining constraint has
 /// no name, it takes the name of the removed one.
-fn without_repeats(key: &mut Option<Key>, said: Vec<UniqueClause>) -> Vec<UniqueClause> {
+fn without_repeats(key: &mut Option<Key>, clauses: Vec<UniqueClause>) -> Vec<UniqueClause> {
     let mut kept: Vec<UniqueClause> = Vec::new();
-    for unique in said {
+    for unique in clauses {
         if !unique.included.is_empty() {
             kept.push(unique);
             continue;

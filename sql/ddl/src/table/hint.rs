@@ -21,9 +21,9 @@ fn invalid(message: String) -> SqlError {
 
 /// Sets and resets storage parameters of the table or of an index, among them those of [placement](catalog::snapshot::placement).
 /// Fails with 22023 for an unknown parameter or an invalid value.
-pub fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]) -> SqlResult<()> {
+pub fn set_parameters(table: &mut TableDescriptor, part: u32, parameters: &[Parameter]) -> SqlResult<()> {
     let (mut hints, mut of_toast) = (Vec::new(), Vec::new());
-    for (name, value) in said {
+    for (name, value) in parameters {
         if let Some(name) = name.strip_prefix("toast.").filter(|_| part == WHOLE) {
             of_toast.push((name.to_owned(), value.clone()));
         } else if !(part == WHOLE && table.set_placement(name, value.as_deref())?) {
@@ -49,10 +49,10 @@ pub fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]
 fn update_list(
     table: &mut TableDescriptor,
     (topic, part): (AnnotationKind, u32),
-    said: &[Parameter],
+    parameters: &[Parameter],
     known: Definitions,
 ) -> SqlResult<()> {
-    let all = with_parameters(table.annotations(topic, part).map(str::to_owned).collect(), said, known)?;
+    let all = with_parameters(table.annotations(topic, part).map(str::to_owned).collect(), parameters, known)?;
     table.annotate_list(topic, part, &all);
     Ok(())
 }
@@ -78,8 +78,8 @@ pub fn of_primary_key(table: &mut TableDescriptor, included: &[u32], hints: &[St
 
 /// Splits an index's WITH clause into the number of hash shards (0 for none) and the other parameters. Fails with 22023
 /// for a bad number.
-pub fn hash_shards(said: &[Parameter]) -> SqlResult<(u8, Vec<Parameter>)> {
-    let (shards, others): (Vec<_>, Vec<_>) = said.iter().cloned().partition(|(name, _)| name == HASH_SHARDS);
+pub fn hash_shards(parameters: &[Parameter]) -> SqlResult<(u8, Vec<Parameter>)> {
+    let (shards, others): (Vec<_>, Vec<_>) = parameters.iter().cloned().partition(|(name, _)| name == HASH_SHARDS);
     let value = match &shards[..] {
         [] => return Ok((0, others)),
         [(_, value)] => value.as_deref().unwrap_or_default(),
@@ -94,15 +94,15 @@ pub fn hash_shards(said: &[Parameter]) -> SqlResult<(u8, Vec<Parameter>)> {
 
 /// Splits a key constraint's WITH clause into the number of hash shards and the other parameters, as `name=value`.
 /// Fails with 22023 for an unknown one.
-pub fn of_constraint(said: &[Parameter]) -> SqlResult<(u8, Vec<String>)> {
-    let (shards, hints) = hash_shards(said)?;
+pub fn of_constraint(parameters: &[Parameter]) -> SqlResult<(u8, Vec<String>)> {
+    let (shards, hints) = hash_shards(parameters)?;
     Ok((shards, with_parameters(Vec::new(), &hints, BTREE)?))
 }
 
 /// Applies SET and RESET of storage parameters to a list of `name=value` strings.
-fn with_parameters(mut all: Vec<String>, said: &[Parameter], known: Definitions) -> SqlResult<Vec<String>> {
-    storage_parameters::check(said, known)?;
-    for (name, value) in said {
+fn with_parameters(mut all: Vec<String>, parameters: &[Parameter], known: Definitions) -> SqlResult<Vec<String>> {
+    storage_parameters::check(parameters, known)?;
+    for (name, value) in parameters {
         all.retain(|own| own.split('=').next() != Some(name));
         all.extend(value.as_ref().map(|value| format!("{name}={}", value.trim())));
     }
@@ -238,12 +238,12 @@ pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlRes
 
 /// Sets and resets storage parameters of an index that keeps them in its definition. Fails with 0A000 for a vector
 /// index, whose parameters shape its graphs.
-fn set_in_definition(index: &mut ExpressionIndex, said: &[Parameter]) -> SqlResult<()> {
+fn set_in_definition(index: &mut ExpressionIndex, parameters: &[Parameter]) -> SqlResult<()> {
     let Some(known) = storage_parameters::of_method(index.method()) else {
         let hint = "Drop the index, and create it again.";
         return Err(SqlError::unsupported("changing the options of a vector index").with_hint(hint));
     };
-    let clause = catalog::indexes::with_clause(&with_parameters(index.clauses().parameters, said, known)?);
+    let clause = catalog::indexes::with_clause(&with_parameters(index.clauses().parameters, parameters, known)?);
     index.definition = pg::ddl::with_index_parameters(&index.definition, &clause)?;
     Ok(())
 }
@@ -260,21 +260,21 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
         )),
     };
     let (topic, part, text) = match hint {
-        Hint::Parameters(said) if relation == table.name => return set_parameters(table, WHOLE, said),
-        Hint::Parameters(said) if said.iter().any(|(name, _)| name == HASH_SHARDS) => {
+        Hint::Parameters(requested) if relation == table.name => return set_parameters(table, WHOLE, requested),
+        Hint::Parameters(requested) if requested.iter().any(|(name, _)| name == HASH_SHARDS) => {
             let hint = "Drop the index or its constraint, and create it again.";
             return Err(SqlError::unsupported("changing the hash shards of an index").with_hint(hint));
         }
-        Hint::Parameters(said) if let Some(index) = table.indexes.iter().find(|index| index.name == relation) => {
-            return set_parameters(table, index.id, said);
+        Hint::Parameters(requested) if let Some(index) = table.indexes.iter().find(|index| index.name == relation) => {
+            return set_parameters(table, index.id, requested);
         }
-        Hint::Parameters(said) if table.primary_key.as_deref() == Some(relation) => {
-            return update_list(table, (AnnotationKind::KeyParameters, WHOLE), said, BTREE);
+        Hint::Parameters(requested) if table.primary_key.as_deref() == Some(relation) => {
+            return update_list(table, (AnnotationKind::KeyParameters, WHOLE), requested, BTREE);
         }
-        Hint::Parameters(said)
+        Hint::Parameters(requested)
             if let Some(at) = table.expression_indexes.iter().position(|own| own.name == relation) =>
         {
-            return set_in_definition(&mut table.expression_indexes[at], said);
+            return set_in_definition(&mut table.expression_indexes[at], requested);
         }
         Hint::Statistics(_, target) | Hint::IndexStatistics(_, target) if *target < -1 => {
             return Err(invalid(format!("statistics target {target} is too low")));
@@ -298,14 +298,14 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
             name.iter().try_for_each(|name| check_replica_identity(table, name))?;
             (AnnotationKind::ReplicaIdentity, WHOLE, Some(name.as_ref().map_or(Ok(letter.to_string()), index)?))
         }
-        Hint::Unlogged(said) => (AnnotationKind::Unlogged, WHOLE, said.then(String::new)),
+        Hint::Unlogged(requested) => (AnnotationKind::Unlogged, WHOLE, requested.then(String::new)),
         Hint::Compression(name, method) => {
             let at = table.place_of(name)?;
             return set_compression(table, at, method.clone());
         }
-        Hint::ColumnParameters(name, said) => {
+        Hint::ColumnParameters(name, requested) => {
             let place = (AnnotationKind::ColumnParameters, column(name)?);
-            return update_list(table, place, said, COLUMN);
+            return update_list(table, place, requested, COLUMN);
         }
         Hint::Nothing | Hint::Parameters(_) => return Ok(()),
     };

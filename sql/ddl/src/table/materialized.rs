@@ -57,7 +57,7 @@ pub async fn run(
     gateway: &Gateway,
     pending: &mut PendingDdl,
     change: &Change<'_>,
-    facts: &pg::SessionSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     match change {
         Change::Open { name, anew } => {
@@ -81,7 +81,7 @@ pub async fn run(
                 Some((query, columns)) => {
                     let columns = Vec::from_iter(columns.iter().map(|name| quoted(name)));
                     let columns = if columns.is_empty() { String::new() } else { format!("({})", columns.join(", ")) };
-                    keep(gateway, pending, (&table, &format!("{columns} AS {query}")), facts).await
+                    keep(gateway, pending, (&table, &format!("{columns} AS {query}")), session_snapshot).await
                 }
                 None => Ok(Vec::new()),
             }
@@ -95,11 +95,11 @@ async fn keep(
     gateway: &Gateway,
     pending: &mut PendingDdl,
     (table, query): (&Table, &str),
-    facts: &pg::SessionSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     let (schema, name) = (INFORMATION_SCHEMA, format!("{QUERY}{}", table.id));
     let text = format!("CREATE VIEW {}.{name} {query}", quoted(schema));
-    let notices = object::define(gateway, pending, &text, facts).await?;
+    let notices = object::define(gateway, pending, &text, session_snapshot).await?;
     let made = pending.catalog.named(ObjectKind::View, schema, &name).cloned();
     let made = made.ok_or_else(|| SqlError::internal("the query of a materialized view was not kept"))?;
     if made.tables.iter().filter_map(|id| pending.catalog.by_id(*id)).any(|read| read.is_temporary()) {

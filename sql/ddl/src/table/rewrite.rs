@@ -116,7 +116,7 @@ pub struct LateLock {
     pub fence: Arc<SchemaFence>,
     /// The transaction that will hold the lock until it ends.
     pub txn: Txn,
-    /// Who asks for the lock, and how long the request may wait.
+    /// Whether and how long the request may wait, and the statement that lock views show for it.
     pub ask: TableLockRequest,
 }
 

@@ -21,7 +21,7 @@ pub fn of(
     catalog: &CatalogSnapshot,
     (table, only): (&Table, bool),
     actions: &[AlterAction],
-    facts: &SessionSnapshot,
+    session_snapshot: &SessionSnapshot,
     zone: &Zone,
 ) -> Vec<(u32, i32)> {
     // Six-month steps from 1970 on meet any daylight saving time.
@@ -29,7 +29,7 @@ pub fn of(
     let reason = |action: &AlterAction| match action {
         AlterAction::Hint(Hint::Unlogged(unlogged)) if *unlogged == table.is_publishable() => PERSISTENCE,
         AlterAction::AddColumn { column, .. }
-            if table.position(&column.name).is_none() && is_computed(catalog, column, facts) =>
+            if table.position(&column.name).is_none() && is_computed(catalog, column, session_snapshot) =>
         {
             DEFAULT_VALUE
         }
@@ -47,12 +47,12 @@ pub fn of(
 }
 
 /// Returns true if the value of a new column must be computed or checked for each row.
-fn is_computed(catalog: &CatalogSnapshot, column: &ColumnDefinition, facts: &SessionSnapshot) -> bool {
+fn is_computed(catalog: &CatalogSnapshot, column: &ColumnDefinition, session_snapshot: &SessionSnapshot) -> bool {
     let of = column.type_name.as_ref().and_then(|name| type_name::resolve(name, catalog).ok());
     let is_volatile = |expression: &str| {
         let query = format!("SELECT {expression}");
         let (parsed, names) = (object::parsed(&query).ok()?, analyzer_catalog::of(&query, catalog).ok()?);
-        let statement = pg::Statement::new(&parsed, names, &[], false, facts).ok()?;
+        let statement = pg::Statement::new(&parsed, names, &[], false, session_snapshot).ok()?;
         statement.recall_functions();
         let of_defaults = pg::tree::default_argument_volatility(&statement.query().targets.first()?.expr);
         Some(statement.is_volatile() || of_defaults == pg::tree::Volatility::Volatile)

@@ -24,9 +24,12 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
             old.columns.iter().any(|column| column.id == now.id && column.column_type != now.column_type)
         };
         for object in objects_of(&pending.catalog, table.id).filter(|_| (0..table.columns.len()).any(is_retyped)) {
-            let said = analyzer_catalog::about(object.id, &pending.catalog)?.statistics_definition(object.id, &[])?;
+            let definition =
+                analyzer_catalog::about(object.id, &pending.catalog)?.statistics_definition(object.id, &[])?;
             let reads_retyped = |own: Definition| own.keys.iter().any(|key| key.columns().any(is_retyped));
-            if said.target.is_some() && Definition::compile(object, table, &pending.catalog).is_ok_and(reads_retyped) {
+            if definition.target.is_some()
+                && Definition::compile(object, table, &pending.catalog).is_ok_and(reads_retyped)
+            {
                 let mut object = ObjectDescriptor { version: object.version + 1, ..ObjectDescriptor::clone(object) };
                 // The ALTER STATISTICS that sets the target follows the CREATE.
                 object.statements = [&object.statements[..1], object.statements.get(2..).unwrap_or_default()].concat();

@@ -40,8 +40,8 @@ pub(crate) fn open(scan: &ColumnarScan, execution: &mut Execution) -> SqlResult<
     let (reader, space) = (execution.state.reader.clone(), execution.state.spill.clone());
     // A transaction that has written rows keeps its normal priority, because others may be waiting for its locks.
     let yields = reader.main().write_count() == 0 && execution.backend.has_busy_neighbours();
-    let facts = Arc::new(pg::SessionSnapshot::clone(execution.runtime.facts));
-    execution.backend.wait(scan.plan.open(ColumnarInput { arguments, reader, facts, space, yields }))
+    let session_snapshot = Arc::new(pg::SessionSnapshot::clone(execution.runtime.session_snapshot));
+    execution.backend.wait(scan.plan.open(ColumnarInput { arguments, reader, session_snapshot, space, yields }))
 }
 
 impl Operator for ColumnarState {

@@ -9,8 +9,8 @@ use super::collection::append_json;
 use crate::{Runtime, SessionSnapshot, compat::any_array, extensions::base_type::runtime::with_json_casts};
 
 /// Returns the `anyarray` with these values of the type `of`, or NULL if there are none. Arrays, and the values of a
-/// user's type, are listed by their texts and their JSON forms under the settings `facts`.
-pub fn value_list(of: u32, values: Vec<Value>, facts: &SessionSnapshot) -> Result<Value> {
+/// user's type, are listed by their texts and their JSON forms under the settings `session_snapshot`.
+pub fn value_list(of: u32, values: Vec<Value>, session_snapshot: &SessionSnapshot) -> Result<Value> {
     if values.is_empty() {
         return Ok(Value::Null);
     }
@@ -20,7 +20,7 @@ pub fn value_list(of: u32, values: Vec<Value>, facts: &SessionSnapshot) -> Resul
     if let Some(array_type) = array_type {
         return Ok(any_array::wrap(array_type, array(values)));
     }
-    let (runtime, mut texts, mut documents) = (Runtime::for_type(facts, of), Vec::new(), Vec::new());
+    let (runtime, mut texts, mut documents) = (Runtime::for_type(session_snapshot, of), Vec::new(), Vec::new());
     for value in values {
         let mut json = String::new();
         texts.push(Value::Text(runtime.output(of, &value)?));

@@ -36,7 +36,7 @@ use crate::{
 
 /// Returns the parse tree with its system tables redirected to their PostgreSQL 15 definitions, and the analyser
 /// catalog extended with those definitions.
-fn said<'a>(
+fn with_pg15_system_tables<'a>(
     parsed: &'a ParsedStatement,
     names: Arc<AnalyzerCatalog>,
     path: &[String],
@@ -199,31 +199,32 @@ impl Statement {
         names: Arc<AnalyzerCatalog>,
         declared: &[u32],
         extended: bool,
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> Result<Self> {
-        if let Some((corrected, edits)) = parsed.corrected(declared, || Runtime::naming(facts, &names))? {
-            let analysed = Self::new(&corrected, Arc::clone(&names), declared, extended, facts);
+        if let Some((corrected, edits)) = parsed.corrected(declared, || Runtime::naming(session_snapshot, &names))? {
+            let analysed = Self::new(&corrected, Arc::clone(&names), declared, extended, session_snapshot);
             let mut statement = analysed.map_err(|error| edits.locate(error))?;
             if parsed.has_collate && parsed.quotes.is_none() {
                 let clauses = collate::conflict_collations(&parsed.text[..parsed.range.end], &parsed.node);
-                names.match_arbiters(&mut statement.query, &clauses, &facts.schemas)?;
+                names.match_arbiters(&mut statement.query, &clauses, &session_snapshot.schemas)?;
             }
             return Ok(statement);
         }
         let parameters = Params { types: declared.to_vec(), variable: extended };
-        if let Some((written, edits)) = names.with_casts(parsed, &parameters, facts)? {
-            return Self::new(&written, names, declared, extended, facts).map_err(|error| edits.locate(error));
+        if let Some((written, edits)) = names.with_casts(parsed, &parameters, session_snapshot)? {
+            return Self::new(&written, names, declared, extended, session_snapshot)
+                .map_err(|error| edits.locate(error));
         }
-        parsed.later_syntax.clone().filter(|_| facts.user.authority.is_some()).map_or(Ok(()), Err)?;
+        parsed.later_syntax.clone().filter(|_| session_snapshot.user.authority.is_some()).map_or(Ok(()), Err)?;
         if parsed.has_collate && names.has_collations() && collate::has_collated_column_list(&parsed.node) {
             return Err(not_yet("COLLATE in a column definition list"));
         }
-        let (mut node, names) = said(parsed, names, &facts.schemas)?;
+        let (mut node, names) = with_pg15_system_tables(parsed, names, &session_snapshot.schemas)?;
         if let Node::MergeStmt(merge) = &*node {
-            merge_target::check(merge, &Runtime::naming(facts, &names))?;
+            merge_target::check(merge, &Runtime::naming(session_snapshot, &names))?;
         }
         if has_rules(&names) {
-            check_rules(node.to_mut(), &Runtime::naming(facts, &names))?;
+            check_rules(node.to_mut(), &Runtime::naming(session_snapshot, &names))?;
         }
         if base_type::has_text(names.catalog()) {
             base_type::mark_casts(node.to_mut());
@@ -232,12 +233,14 @@ impl Statement {
             drop_void_arguments(node.to_mut(), declared);
         }
         let condition = match super::arbiter_condition::has_parameter(&node) {
-            true => super::arbiter_condition::extend(node.to_mut(), &Runtime::naming(facts, &names), &|_| true)?,
+            true => {
+                super::arbiter_condition::extend(node.to_mut(), &Runtime::naming(session_snapshot, &names), &|_| true)?
+            }
             false => None,
         };
         let mut may_imply = true;
         loop {
-            let analysed = Self::analysed(parsed, &names, facts, declared, &Authorship::User, |runtime| {
+            let analysed = Self::analysed(parsed, &names, session_snapshot, declared, &Authorship::User, |runtime| {
                 let mut query = rupg_analyze::analyze(&node, runtime, &parameters)?;
                 column_privileges::omit_defaults(&mut query, Some(&*node), &names, runtime);
                 wait_policy::restore(query, &node, names.catalog())
@@ -251,15 +254,17 @@ impl Statement {
                     && std::mem::take(&mut may_imply)
                     && super::arbiter_condition::add_implied(
                         node.to_mut(),
-                        &Runtime::naming(facts, &names),
+                        &Runtime::naming(session_snapshot, &names),
                         &parameters,
                     ) => {}
                 _ => {
-                    let analyse =
-                        |node: &Node| rupg_analyze::analyze(node, &Runtime::naming(facts, &names), &parameters);
+                    let analyse = |node: &Node| {
+                        rupg_analyze::analyze(node, &Runtime::naming(session_snapshot, &names), &parameters)
+                    };
                     let mut statement = analysed.map_err(|error| first_error(&node, error, analyse))?;
                     if let Some(condition) = &condition {
-                        let analysed = condition.analyse(statement.parameters(), &Runtime::naming(facts, &names))?;
+                        let analysed =
+                            condition.analyse(statement.parameters(), &Runtime::naming(session_snapshot, &names))?;
                         statement.arbiter_condition = Some(Arc::new(analysed));
                     }
                     return Ok(statement);
@@ -275,24 +280,26 @@ impl Statement {
         names: Arc<AnalyzerCatalog>,
         declared: &[u32],
         extended: bool,
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> Result<Option<RewrittenStatement>> {
         if !has_rules(&names) {
             return Ok(None);
         }
-        if let Some((corrected, edits)) = parsed.corrected(declared, || Runtime::naming(facts, &names))? {
-            return Self::by_rules(&corrected, names, declared, extended, facts).map_err(|error| edits.locate(error));
+        if let Some((corrected, edits)) = parsed.corrected(declared, || Runtime::naming(session_snapshot, &names))? {
+            return Self::by_rules(&corrected, names, declared, extended, session_snapshot)
+                .map_err(|error| edits.locate(error));
         }
         let parameters = Params { types: declared.to_vec(), variable: extended };
-        if let Some((written, edits)) = names.with_casts(parsed, &parameters, facts)? {
-            return Self::by_rules(&written, names, declared, extended, facts).map_err(|error| edits.locate(error));
+        if let Some((written, edits)) = names.with_casts(parsed, &parameters, session_snapshot)? {
+            return Self::by_rules(&written, names, declared, extended, session_snapshot)
+                .map_err(|error| edits.locate(error));
         }
-        let (mut node, names) = said(parsed, names, &facts.schemas)?;
-        let rules = BoundRules::new(parsed.source().0, &names, facts)?;
+        let (mut node, names) = with_pg15_system_tables(parsed, names, &session_snapshot.schemas)?;
+        let rules = BoundRules::new(parsed.source().0, &names, session_snapshot)?;
         if let Some(with) = rules.analyse_with(&node, &parameters).map_err(pg15::worded)? {
             let (product, query) = (with.product, with.query);
             let restored = |_: &Runtime<'_>| wait_policy::restore(query, &product.stmt, names.catalog());
-            let statement = Self::analysed(parsed, &names, facts, declared, &with.authorship, restored)?;
+            let statement = Self::analysed(parsed, &names, session_snapshot, declared, &with.authorship, restored)?;
             return Ok(Some((
                 vec![(statement, product.sets_tag)],
                 with.parameter_types,
@@ -308,14 +315,14 @@ impl Statement {
             let authorship = rules.assign_privileges(&node, product, &mut query)?;
             returning.iter().filter(|_| product.sets_tag).try_for_each(|clause| clause.complete(&mut query))?;
             crate::compat::rules::rule_rows::compute_where_read(&mut query);
-            let analysed = Self::analysed(parsed, &names, facts, declared, &authorship, |_| {
+            let analysed = Self::analysed(parsed, &names, session_snapshot, declared, &authorship, |_| {
                 wait_policy::restore(query, &product.stmt, names.catalog())
             })?;
             Ok((analysed, product.sets_tag))
         };
         let statements = products.iter().map(statement).collect::<Result<_>>()?;
         // Take the parameter types from the original statement, because the rules may drop every use of a parameter.
-        let original = rupg_analyze::analyze(&node, &Runtime::naming(facts, &names), &parameters);
+        let original = rupg_analyze::analyze(&node, &Runtime::naming(session_snapshot, &names), &parameters);
         let types = original.map_or_else(|_| declared.to_vec(), |query| query.params);
         Ok(Some((statements, types, ProductQuery::copy_error(&products))))
     }
@@ -323,20 +330,20 @@ impl Statement {
     fn analysed(
         parsed: &ParsedStatement,
         names: &Arc<AnalyzerCatalog>,
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
         declared: &[u32],
         authorship: &Authorship,
         analyse: impl FnOnce(&Runtime<'_>) -> Result<Query>,
     ) -> Result<Self> {
-        let runtime = Runtime::naming(facts, names);
+        let runtime = Runtime::naming(session_snapshot, names);
         let query = analyse(&runtime).map_err(pg15::worded)?;
         // Reject calls of functions that PostgreSQL 15 lacks. The rupg library's system views call some such `pg_…`
         // functions, so reject those only if their name appears in the user's SQL text.
-        let is_said = |oid: u32| {
+        let is_mentioned = |oid: u32| {
             let name = builtin::proc_by_oid(oid).map_or("", |row| row.name);
             !name.starts_with("pg_") || parsed.text().to_ascii_lowercase().contains(name)
         };
-        if let Some(function) = query.funcs.iter().find(|oid| pg15::later_function(**oid) && is_said(**oid)) {
+        if let Some(function) = query.funcs.iter().find(|oid| pg15::later_function(**oid) && is_mentioned(**oid)) {
             return Err(pg15::undefined(*function));
         }
         if let Some(error) = pg15::later_cast(&query).or_else(|| typed_too_late(&query)) {

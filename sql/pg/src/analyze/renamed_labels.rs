@@ -21,7 +21,7 @@ impl Statement {
         all: &[&Statement],
         text: &str,
         now: &AnalyzerCatalog,
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
         let (tokens, mut edits) = (Tokens::new(text), Edits::default());
         for statement in all {
@@ -37,9 +37,10 @@ impl Statement {
                 // Check that the token really is this constant. A constant may come from a row security policy, and its
                 // location then refers to the policy's text.
                 let written = literal.text().filter(|_| literal.kind == token::SCONST);
-                if written.is_some_and(|written| before.input(of, written, facts).is_ok_and(|own| own == value))
-                    && let Ok(Some(new)) = now.output(of, &value, facts)
-                    && before.output(of, &value, facts)?.as_ref() != Some(&new)
+                if written
+                    .is_some_and(|written| before.input(of, written, session_snapshot).is_ok_and(|own| own == value))
+                    && let Ok(Some(new)) = now.output(of, &value, session_snapshot)
+                    && before.output(of, &value, session_snapshot)?.as_ref() != Some(&new)
                 {
                     edits.replace(literal.start..literal.end, format!("'{}'", new.replace('\'', "''")));
                 }

@@ -28,7 +28,7 @@ impl RowFilter {
 impl AnalyzerCatalog {
     /// Checks the row filter of the table with this id, except for its collations. Fails like a query's WHERE clause,
     /// and with 0A000 for what a row filter may not use.
-    pub fn check_row_filter(&self, table: u32, filter: &RowFilter, facts: &SessionSnapshot) -> Result<()> {
+    pub fn check_row_filter(&self, table: u32, filter: &RowFilter, session_snapshot: &SessionSnapshot) -> Result<()> {
         let gone = || Error::internal(format!("table {table} has gone"));
         let (schema, name) = self.relation(oid_of(table)).ok_or_else(gone)?;
         let mut select = parse(&format!("SELECT FROM ONLY {}", qualified(schema, name)))?.pop().ok_or_else(gone)?.node;
@@ -43,13 +43,11 @@ impl AnalyzerCatalog {
         if let Node::SelectStmt(select) = &mut select {
             select.whereClause = Some(condition);
         }
-        let query =
-            rupg_analyze::analyze(&select, &Runtime::naming(facts, self), &Params::default()).map_err(|error| {
-                match error.message().strip_prefix("argument of WHERE") {
-                    Some(rest) => Error::new(error.state(), format!("argument of PUBLICATION WHERE{rest}"))
-                        .with_position(error.position()),
-                    None => pg15::worded(error),
-                }
+        let query = rupg_analyze::analyze(&select, &Runtime::naming(session_snapshot, self), &Params::default())
+            .map_err(|error| match error.message().strip_prefix("argument of WHERE") {
+                Some(rest) => Error::new(error.state(), format!("argument of PUBLICATION WHERE{rest}"))
+                    .with_position(error.position()),
+                None => pg15::worded(error),
             })?;
         let Some(condition) = &query.filter else { return Ok(()) };
         condition.find(0, &mut |expr, _| Some(refusal(violation(expr)?, start(expr)))).map_or(Ok(()), Err)

@@ -32,9 +32,9 @@ impl Statement {
         names: Arc<AnalyzerCatalog>,
         declared: &[u32],
         extended: bool,
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> Result<Self> {
-        let analyse = |names| Statement::new(parsed, names, declared, extended, facts);
+        let analyse = |names| Statement::new(parsed, names, declared, extended, session_snapshot);
         match names.without_row_types().map(Arc::new).map(analyse) {
             Some(Ok(statement)) if !statement.needs_row_types() => Ok(statement),
             _ => analyse(names),

@@ -148,7 +148,7 @@ pub(super) fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     }
     // Without a session, as in an index expression, the caller has no search path. The body then keeps the search path
     // from when the function was created.
-    let has_other_path = (runtime.facts.user.has_search_path || runtime.host().authority().is_some())
+    let has_other_path = (runtime.session_snapshot.user.has_search_path || runtime.host().authority().is_some())
         && known.and_then(|known| known.body.as_ref()).is_some_and(|body| body.path != path);
     if source.is_none()
         && !has_other_path
@@ -169,8 +169,9 @@ pub(super) fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
             known.src = source;
         }
     })?;
-    let script =
-        thread_types::restoring(|| rupg_analyze::function_script(&Runtime::naming(runtime.facts, &names), function))?;
+    let script = thread_types::restoring(|| {
+        rupg_analyze::function_script(&Runtime::naming(runtime.session_snapshot, &names), function)
+    })?;
     script.ok_or_else(|| Error::internal("a function in SQL without statements"))
 }
 

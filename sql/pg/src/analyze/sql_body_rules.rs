@@ -71,27 +71,28 @@ pub(crate) fn rewrite(
     (oid, at): (u32, usize),
     types: &[u32],
     runtime: &Runtime<'_>,
-    facts: &SessionSnapshot,
+    session_snapshot: &SessionSnapshot,
 ) -> Result<Option<Vec<(Statement, bool)>>> {
     let names = runtime.shared_names()?;
     let has_rules = names.catalog().rules().any(|rule| rule.event != VIEWS);
     let Some(function) = names.catalog().function(oid).filter(|_| has_rules) else { return Ok(None) };
     let (mut script, (types, collation)) =
         (script(runtime, oid)?, collations::of_routine(function.argtypes.len(), types));
-    let (text, facts) = match &function.body {
+    let (text, session_snapshot) = match &function.body {
         // The names in such a body do not depend on the search path.
         Some(body) if function.src.is_empty() => {
-            (atomic_statement(&body.text, at), SessionSnapshot { schemas: Vec::new(), ..facts.clone() })
+            (atomic_statement(&body.text, at), SessionSnapshot { schemas: Vec::new(), ..session_snapshot.clone() })
         }
-        _ => (script.statements.get(at).map(|(_, text)| text.as_str()), facts.clone()),
+        _ => (script.statements.get(at).map(|(_, text)| text.as_str()), session_snapshot.clone()),
     };
     let Some(text) = text.filter(|_| collation.is_none()).map(str::to_owned) else { return Ok(None) };
     script.statements[at].0 = parse_tree(&text)?;
     let mut plain = crate::AnalyzerCatalog::clone(names);
     plain.set_catalog(without_rules(names.catalog())?);
-    let Some(query) = script.analyze(&Runtime::naming(&facts, &plain), types, at)? else { return Ok(None) };
+    let Some(query) = script.analyze(&Runtime::naming(&session_snapshot, &plain), types, at)? else { return Ok(None) };
     let Some(parsed) = parse(&with_numbers(&text, &query, function)?)?.pop() else { return Ok(None) };
-    let Some((statements, ..)) = Statement::by_rules(&parsed, Arc::clone(names), types, false, &facts)? else {
+    let Some((statements, ..)) = Statement::by_rules(&parsed, Arc::clone(names), types, false, &session_snapshot)?
+    else {
         return Ok(None);
     };
     let result = query.write.as_ref().and_then(|write| write.returning.as_ref());

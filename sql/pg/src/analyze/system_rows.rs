@@ -94,14 +94,14 @@ pub fn of(names: &Arc<AnalyzerCatalog>, table: &str, columns: &[(&str, u32)], of
         first.map_or_else(String::new, |(name, _)| format!(" WHERE {name}::oid >= {}", crate::oids::oid_of(0)));
     let text = format!("SELECT {}, {own} FROM pg_catalog.{table}{condition}", list.join(", "));
     let Some(parsed) = parse(&text)?.pop() else { return Ok(None) };
-    let (facts, mut names) = (SessionSnapshot::default(), Arc::clone(names));
+    let (session_snapshot, mut names) = (SessionSnapshot::default(), Arc::clone(names));
     // The rupg library prints the default of each domain, even if the column is not read.
     if table == "pg_type" && names.catalog().operators().next().is_some() {
         let mut printable = |stored: &str, _| Ok(crate::compat::operator_lists::printable(stored).ok());
         Arc::make_mut(&mut names).catalog_mut().change_stored_exprs(&mut printable)?;
     }
     let names = &names;
-    let runtime = Runtime::naming(&facts, names);
+    let runtime = Runtime::naming(&session_snapshot, names);
     let query = rupg_analyze::analyze(&parsed.node, &runtime, &rupg_analyze::Params::default())?;
     let mut rows = rupg_exec::prepare(query, &runtime)?.run(&[], &runtime)?;
     rows.retain_mut(|row| {

@@ -165,8 +165,8 @@ impl AnalyzerCatalog {
         if let ([parsed], true) = (&parse(text)?[..], aliases::ids(text).is_empty())
             && !parsed.has_collate
         {
-            let (before, facts) = (self.before_tables(), SessionSnapshot::without_path());
-            let runtime = Runtime::naming(&facts, &before);
+            let (before, session_snapshot) = (self.before_tables(), SessionSnapshot::without_path());
+            let runtime = Runtime::naming(&session_snapshot, &before);
             if rupg_analyze::define(&parsed.node, parsed.text(), &runtime, self.catalog_mut(), OWNER).result.is_ok() {
                 return Ok(());
             }
@@ -229,8 +229,8 @@ impl AnalyzerCatalog {
     /// schema-qualified.
     pub(crate) fn make(&mut self, text: &str) -> Result<()> {
         self.add_aliases(text)?;
-        let facts = SessionSnapshot::without_path().with_markers(text);
-        parse(text)?.iter().try_for_each(|parsed| self.run(parsed, &facts).map(drop))
+        let session_snapshot = SessionSnapshot::without_path().with_markers(text);
+        parse(text)?.iter().try_for_each(|parsed| self.run(parsed, &session_snapshot).map(drop))
     }
 
     /// Finishes building the catalog. Strips source locations from stored expressions, so that only nodes from the
@@ -248,8 +248,8 @@ impl AnalyzerCatalog {
     /// Builds a CREATE TABLE statement with these columns, including their GENERATED expressions. `by` is the text
     /// after PARTITION BY, if the table is partitioned.
     fn definition(&self, (schema, name): (&str, &str), columns: &[NewColumn], by: Option<&str>) -> String {
-        let facts = SessionSnapshot::without_path();
-        let runtime = Runtime::naming(&facts, self);
+        let session_snapshot = SessionSnapshot::without_path();
+        let runtime = Runtime::naming(&session_snapshot, self);
         let column = |column: &NewColumn| {
             let generated = column.generated.as_ref();
             let generated = generated.map_or_else(String::new, |expr| format!(" GENERATED ALWAYS AS ({expr}) STORED"));

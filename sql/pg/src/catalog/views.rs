@@ -64,8 +64,8 @@ fn view(relation: &SystemRelation) -> Option<View> {
     let script = if is_standard { rupg_pgcatalog::information_schema() } else { rupg_pgcatalog::system_views() };
     let own = query_in(include_str!("views.sql"), relation.name);
     let mut query = own.or_else(|| query_in(script, relation.name)).filter(|_| relation.is_view)?.to_owned();
-    for (said, meant) in DOMAINS.iter().chain(&CALLS).filter(|_| is_standard) {
-        query = query.replace(said, meant);
+    for (original, meant) in DOMAINS.iter().chain(&CALLS).filter(|_| is_standard) {
+        query = query.replace(original, meant);
     }
     let parsed = parse(&query).ok()?.into_iter().next()?;
     let query = parsed.text();
@@ -156,6 +156,6 @@ mod tests {
     #[test]
     fn what_is_replaced_is_there() {
         let script = rupg_pgcatalog::information_schema();
-        assert!(DOMAINS.iter().chain(&CALLS).all(|(said, _)| script.contains(said)));
+        assert!(DOMAINS.iter().chain(&CALLS).all(|(original, _)| script.contains(original)));
     }
 }

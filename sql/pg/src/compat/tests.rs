@@ -20,13 +20,14 @@ fn tree(text: &str) -> Node {
 /// Runs the DDL statements `definitions` in the rupg library, without FlareDB's workarounds. Then calls `test` with a
 /// runtime for the resulting catalog.
 fn with<T>(definitions: &[&str], test: impl FnOnce(&Runtime<'_>) -> Result<T>) -> Result<T> {
-    let (mut names, facts) = (AnalyzerCatalog::new(), SessionSnapshot::default());
+    let (mut names, session_snapshot) = (AnalyzerCatalog::new(), SessionSnapshot::default());
     for text in definitions {
         let mut catalog = Catalog::clone(names.catalog());
-        rupg_analyze::define(&tree(text), text, &Runtime::naming(&facts, &names), &mut catalog, OWNER).result?;
+        rupg_analyze::define(&tree(text), text, &Runtime::naming(&session_snapshot, &names), &mut catalog, OWNER)
+            .result?;
         names.set_catalog(catalog);
     }
-    let runtime = Runtime::naming(&facts, &names);
+    let runtime = Runtime::naming(&session_snapshot, &names);
     // Keep the functions' real languages, so that the rupg library runs SQL functions itself.
     types::use_types(crate::catalog::session_types::of(&names, true));
     test(&runtime)

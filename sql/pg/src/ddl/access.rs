@@ -206,8 +206,8 @@ pub enum AccessStatement {
     },
 }
 
-fn role(said: &Option<Box<RoleSpec>>) -> RoleName {
-    said.as_deref().map_or(RoleName::Current, role_name)
+fn role(role_spec: &Option<Box<RoleSpec>>) -> RoleName {
+    role_spec.as_deref().map_or(RoleName::Current, role_name)
 }
 
 fn object_name(node: &Node, statement: &str) -> ObjectName {
@@ -249,7 +249,9 @@ impl AccessStatement {
                 let name = alter.object.as_ref().map(|node| object_name(node, text));
                 name.map(|name| AccessChange::Owner { class, name, if_exists: false, to })
             }
-            Node::ReassignOwnedStmt(said) => Some(AccessChange::Reassign(role_names(&said.roles), role(&said.newrole))),
+            Node::ReassignOwnedStmt(reassign) => {
+                Some(AccessChange::Reassign(role_names(&reassign.roles), role(&reassign.newrole)))
+            }
             Node::DropOwnedStmt(drop) => {
                 let cascade = drop.behavior == DropBehavior::DROP_CASCADE;
                 return Ok(Some(AccessStatement::DropOwned { roles: role_names(&drop.roles), cascade }));
@@ -272,7 +274,9 @@ impl AccessStatement {
 impl AclChange {
     fn of(grant: &GrantStmt) -> Result<Self> {
         let privilege = |node: &Node| match node {
-            Node::AccessPriv(said) => Some((said.priv_name.as_deref().map(str::to_owned), words(&said.cols))),
+            Node::AccessPriv(reassign) => {
+                Some((reassign.priv_name.as_deref().map(str::to_owned), words(&reassign.cols)))
+            }
             _ => None,
         };
         let privileges: Vec<_> = grant.privileges.iter().flatten().filter_map(privilege).collect();

@@ -70,8 +70,8 @@ pub enum DatabaseStatement {
     },
 }
 
-fn text(said: &Option<Str>) -> String {
-    said.as_deref().unwrap_or_default().to_owned()
+fn text(optional_text: &Option<Str>) -> String {
+    optional_text.as_deref().unwrap_or_default().to_owned()
 }
 
 fn word(node: &Option<Node>) -> String {
@@ -85,8 +85,7 @@ impl DatabaseStatement {
         Ok(Some(match &statement.node {
             Node::CreatedbStmt(create) => Self::create(text(&create.dbname), &create.options)?,
             Node::DropdbStmt(drop) => {
-                let is_force =
-                    |node: &Node| matches!(node, Node::DefElem(said) if said.defname.as_deref() == Some("force"));
+                let is_force = |node: &Node| matches!(node, Node::DefElem(def_elem) if def_elem.defname.as_deref() == Some("force"));
                 let force = drop.options.iter().flatten().any(is_force);
                 DatabaseStatement::Drop { name: text(&drop.dbname), if_exists: drop.missing_ok, force }
             }
@@ -118,10 +117,10 @@ impl DatabaseStatement {
         let (mut owner, mut template, mut encoding) = (None, None, None);
         check_connections_allowed(options)?;
         let mut locale = LocaleOptions::default();
-        for said in options.iter().flatten().filter_map(option) {
+        for def_elem in options.iter().flatten().filter_map(option) {
             // DEFAULT is equivalent to omitting the option.
-            let value = if let CopyOptionValue::Text(text) = said.said { Some(text) } else { None };
-            match said.name.as_str() {
+            let value = if let CopyOptionValue::Text(text) = def_elem.value { Some(text) } else { None };
+            match def_elem.name.as_str() {
                 "template" => template = value,
                 "encoding" => encoding = value,
                 "locale" => locale.both = value,
@@ -134,7 +133,7 @@ impl DatabaseStatement {
                 | "is_template" => {}
                 other => {
                     let message = format!("option \"{other}\" not recognized");
-                    return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_position(said.at));
+                    return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_position(def_elem.at));
                 }
             }
         }
@@ -189,10 +188,10 @@ impl LocaleOptions {
 
 /// Returns the CONNECTION LIMIT if it is given; −1 means no limit. Fails with 22023 for a lower value.
 fn connection_limit(options: &[Option<Node>]) -> Result<Option<i32>> {
-    let Some(Node::DefElem(said)) = options.iter().flatten().find(|node| is_named(node, "connection_limit")) else {
+    let Some(Node::DefElem(def_elem)) = options.iter().flatten().find(|node| is_named(node, "connection_limit")) else {
         return Ok(None);
     };
-    match said.arg {
+    match def_elem.arg {
         None => Ok(Some(-1)),
         Some(Node::Integer(limit @ -1..)) => Ok(Some(limit)),
         Some(Node::Integer(limit)) => {
@@ -204,8 +203,10 @@ fn connection_limit(options: &[Option<Node>]) -> Result<Option<i32>> {
 
 /// Returns the boolean option `name` if it is given. Fails with 42601 for a value that is no boolean.
 fn switch(options: &[Option<Node>], name: &str) -> Result<Option<bool>> {
-    let Some(Node::DefElem(said)) = options.iter().flatten().find(|node| is_named(node, name)) else { return Ok(None) };
-    match (&said.arg, word(&said.arg).to_lowercase().as_str()) {
+    let Some(Node::DefElem(def_elem)) = options.iter().flatten().find(|node| is_named(node, name)) else {
+        return Ok(None);
+    };
+    match (&def_elem.arg, word(&def_elem.arg).to_lowercase().as_str()) {
         (None, _) => Ok(None),
         (Some(Node::Integer(1)), _) | (_, "true" | "on") => Ok(Some(true)),
         (Some(Node::Integer(0)), _) | (_, "false" | "off") => Ok(Some(false)),
@@ -221,7 +222,7 @@ fn check_connections_allowed(options: &[Option<Node>]) -> Result<()> {
 }
 
 fn is_named(node: &Node, name: &str) -> bool {
-    matches!(node, Node::DefElem(said) if said.defname.as_deref() == Some(name))
+    matches!(node, Node::DefElem(def_elem) if def_elem.defname.as_deref() == Some(name))
 }
 
 #[cfg(test)]
@@ -233,13 +234,13 @@ mod tests {
         let of = |text: &str| DatabaseStatement::of(&crate::parse(text).unwrap()[0]);
         let read = |text: &str| of(text).unwrap();
         let create = "CREATE DATABASE \"My\" WITH OWNER = ann ENCODING 'UTF8' TEMPLATE template0 LC_COLLATE = 'C'";
-        let said = |text: &str| Some(text.to_owned());
-        let (template, encoding) = (said("template0"), said("UTF8"));
-        let locale = LocaleOptions { collate: said("C"), ..LocaleOptions::default() };
+        let some_text = |text: &str| Some(text.to_owned());
+        let (template, encoding) = (some_text("template0"), some_text("UTF8"));
+        let locale = LocaleOptions { collate: some_text("C"), ..LocaleOptions::default() };
         let expected = DatabaseStatement::Create {
             connection_limit: None,
             name: "My".into(),
-            owner: said("ann"),
+            owner: some_text("ann"),
             template,
             encoding,
             locale,

@@ -59,8 +59,8 @@ pub struct PolicyClauses {
     pub check: Option<String>,
 }
 
-pub(crate) fn text(said: &Option<Str>) -> String {
-    said.as_deref().unwrap_or_default().to_owned()
+pub(crate) fn text(optional_text: &Option<Str>) -> String {
+    optional_text.as_deref().unwrap_or_default().to_owned()
 }
 
 pub(crate) fn table_name(relation: &RangeVar) -> TableName {

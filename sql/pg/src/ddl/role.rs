@@ -169,12 +169,12 @@ impl RoleStatement {
     /// Converts a parsed statement, or returns `None` if it is of another kind. Fails with 42601 (with a byte position)
     /// for conflicting options.
     pub fn of(statement: &ParsedStatement) -> Result<Option<Self>> {
-        let said = |name: &Option<rupg_sql::nodes::Str>| name.as_deref().unwrap_or_default().to_owned();
+        let text_of = |name: &Option<rupg_sql::nodes::Str>| name.as_deref().unwrap_or_default().to_owned();
         Ok(Some(match &statement.node {
             Node::CreateRoleStmt(create) => {
                 let mut options = RoleOptions::parse(&create.options)?;
                 options.can_login.get_or_insert(create.stmt_type == RoleStmtType::ROLESTMT_USER);
-                RoleStatement::Create { name: said(&create.role), options }
+                RoleStatement::Create { name: text_of(&create.role), options }
             }
             Node::AlterRoleStmt(alter) => {
                 let role = alter.role.as_deref().map_or(RoleName::Current, role_name);
@@ -189,13 +189,13 @@ impl RoleStatement {
                 )
             }
             Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_ROLE => {
-                RoleStatement::Rename { role: said(&rename.subname), to: said(&rename.newname) }
+                RoleStatement::Rename { role: text_of(&rename.subname), to: text_of(&rename.newname) }
             }
             Node::CommentStmt(comment)
                 if comment.objtype == ObjectType::OBJECT_ROLE
                     && let Some(Node::String(role)) = &comment.object =>
             {
-                let text = Some(said(&comment.comment)).filter(|text| !text.is_empty());
+                let text = Some(text_of(&comment.comment)).filter(|text| !text.is_empty());
                 RoleStatement::Comment { role: role.to_string(), text }
             }
             Node::DropRoleStmt(drop) => {
@@ -227,7 +227,7 @@ impl RoleStatement {
             },
             Node::AlterDatabaseSetStmt(alter) => {
                 let Some(set) = &alter.setstmt else { return Ok(None) };
-                let database = Some(said(&alter.dbname));
+                let database = Some(text_of(&alter.dbname));
                 RoleStatement::Set { role: None, database, assignment: Assignment::of(set)?, tag: "ALTER DATABASE" }
             }
             _ => return Ok(None),
@@ -247,7 +247,7 @@ impl MembershipChange {
             )),
         };
         // The rupg library's grammar also accepts the membership options of PostgreSQL 16, which must be rejected.
-        let is_admin = |node: &Node| matches!(node, Node::DefElem(said) if said.defname.as_deref() == Some("admin") && said.arg == Some(Node::Boolean(grant.is_grant)));
+        let is_admin = |node: &Node| matches!(node, Node::DefElem(text_of) if text_of.defname.as_deref() == Some("admin") && text_of.arg == Some(Node::Boolean(grant.is_grant)));
         if !grant.opt.iter().flatten().all(is_admin) {
             return Err(missing("an option of a membership other than ADMIN OPTION"));
         }
@@ -274,10 +274,10 @@ impl RoleOptions {
             seen.push(name);
             let (mut on, mut number, mut text, mut roles) = (None, None, None, Vec::new());
             match &option.arg {
-                Some(Node::Boolean(said)) => on = Some(*said),
-                Some(Node::List(said)) => roles = role_names(said),
-                Some(Node::Integer(said)) => number = Some(*said),
-                Some(Node::String(said)) => text = Some(said.to_string()),
+                Some(Node::Boolean(argument)) => on = Some(*argument),
+                Some(Node::List(argument)) => roles = role_names(argument),
+                Some(Node::Integer(argument)) => number = Some(*argument),
+                Some(Node::String(argument)) => text = Some(argument.to_string()),
                 _ => {}
             }
             match name {

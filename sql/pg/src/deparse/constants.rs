@@ -34,8 +34,8 @@ impl AnalyzerCatalog {
                 && let Some(of) = self.type_at(&tokens, at + 2, schemas)
                 && object_names::occur_in_type(of, Some(&**self.catalog()))
             {
-                let facts = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
-                let runtime = Runtime::for_output(&facts, self);
+                let session_snapshot = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
+                let runtime = Runtime::for_output(&session_snapshot, self);
                 if let Ok(new) = forms::input(of, old, -1, &runtime).and_then(|value| runtime.output(of, &value)) {
                     edits.replace(literal.start..literal.end, format!("'{}'", new.replace('\'', "''")));
                 }

@@ -119,19 +119,23 @@ impl AnalyzerCatalog {
         oid: u32,
         (schemas, pretty): (&[String], bool),
     ) -> Result<Option<String>> {
-        let facts = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
+        let session_snapshot = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
         let text =
             match self.catalog().rule(oid).filter(|rule| what == DefinitionFunction::Rule && rule.event != oids::VIEWS)
             {
                 Some(rule) => {
-                    let deparser =
-                        StatementDeparser { names: self, definition: Definition::Rule(rule), facts: &facts, pretty };
+                    let deparser = StatementDeparser {
+                        names: self,
+                        definition: Definition::Rule(rule),
+                        session_snapshot: &session_snapshot,
+                        pretty,
+                    };
                     deparser.rule(rule).map(Some)
                 }
                 None if matches!(what, DefinitionFunction::Function | DefinitionFunction::SqlBody) => {
-                    self.shown_function(what, oid, &facts)
+                    self.shown_function(what, oid, &session_snapshot)
                 }
-                None => self.shown_with(what, (oid, pretty), &facts),
+                None => self.shown_with(what, (oid, pretty), &session_snapshot),
             };
         let parentheses = if what == DefinitionFunction::PartitionKey {
             Parentheses::ExceptKeys
@@ -143,8 +147,8 @@ impl AnalyzerCatalog {
 
     /// Calls one of PostgreSQL's catalog information functions, given by its `pg_proc.oid`.
     pub fn inquire(&self, function: u32, arguments: &[Value], schemas: &[String]) -> Result<Value> {
-        let facts = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
-        let runtime = Runtime::naming(&facts, self);
+        let session_snapshot = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
+        let runtime = Runtime::naming(&session_snapshot, self);
         let unknown = || Error::internal(format!("function {function} has no body"));
         let (kernel, row) = rupg_func::kernel(function).zip(builtin::proc_by_oid(function)).ok_or_else(unknown)?;
         kernel(
@@ -284,11 +288,12 @@ impl AnalyzerCatalog {
 
     /// Returns a CREATE OPERATOR statement for each operator whose oid is in the range reserved for object `id`.
     pub fn operators_of(&self, id: u32) -> Result<Vec<String>> {
-        let (room, facts) =
+        let (room, session_snapshot) =
             (oids::of_object(id), SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::default() });
         // With an empty search path, every name is schema-qualified.
-        let shown =
-            |kind: u32, oid: u32| Ok::<_, Error>(self.output(kind, &Value::Oid(oid), &facts)?.unwrap_or_default());
+        let shown = |kind: u32, oid: u32| {
+            Ok::<_, Error>(self.output(kind, &Value::Oid(oid), &session_snapshot)?.unwrap_or_default())
+        };
         let named = |oid: u32| {
             let known = self.catalog().operator(oid).map(|row| (row.namespace, row.name.as_str()));
             let known = known.or_else(|| builtin::operator_by_oid(oid).map(|row| (row.namespace, row.name)));
@@ -341,8 +346,8 @@ impl AnalyzerCatalog {
 
     /// Returns, for each column of the view that is object `id`, the relation and the column that it shows unchanged.
     pub fn origins_of_view(&self, id: u32) -> Vec<Option<(u32, i16)>> {
-        let facts = SessionSnapshot::without_path();
-        let query = view_query(&Runtime::naming(&facts, self), oids::oid_of_relation(id));
+        let session_snapshot = SessionSnapshot::without_path();
+        let query = view_query(&Runtime::naming(&session_snapshot, self), oids::oid_of_relation(id));
         let targets = query.ok().flatten().map(|query| query.targets).unwrap_or_default();
         targets.iter().filter(|target| !target.junk).map(|target| target.origin).collect()
     }
@@ -373,9 +378,10 @@ impl AnalyzerCatalog {
 
     /// Like [`Self::columns_of_view`], with `citext` where the analyser has chosen `text` and queries get `citext`.
     pub fn shown_columns_of_view(&self, id: u32) -> Vec<(String, u32, i32)> {
-        let (mut columns, facts) = (self.columns_of_view(id), SessionSnapshot::without_path());
+        let (mut columns, session_snapshot) = (self.columns_of_view(id), SessionSnapshot::without_path());
         if crate::extensions::base_type::has_text(self.catalog())
-            && let Ok(Some(mut query)) = view_query(&Runtime::naming(&facts, self), oids::oid_of_relation(id))
+            && let Ok(Some(mut query)) =
+                view_query(&Runtime::naming(&session_snapshot, self), oids::oid_of_relation(id))
         {
             crate::extensions::base_type::retype(&mut query, self.catalog(), None);
             columns.iter_mut().zip(&query.targets).for_each(|((_, of, _), target)| *of = target.expr.ty);
@@ -425,17 +431,17 @@ impl AnalyzerCatalog {
         &self,
         what: DefinitionFunction,
         (oid, pretty): (u32, bool),
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
         if what == DefinitionFunction::View && !pretty {
-            return Ok(self.query_of_view(oid, (self, facts))?.map(|query| format!("{query};")));
+            return Ok(self.query_of_view(oid, (self, session_snapshot))?.map(|query| format!("{query};")));
         }
         let function = what as u32;
         let unknown = || Error::internal(format!("function {function} has no body"));
         let kernel = rupg_func::kernel(function).ok_or_else(unknown)?;
         let returns = builtin::proc_by_oid(function).ok_or_else(unknown)?.rettype;
-        let names = Display::new(self, &facts.schemas).finish()?;
-        let runtime = Runtime::naming(facts, &names);
+        let names = Display::new(self, &session_snapshot.schemas).finish()?;
+        let runtime = Runtime::naming(session_snapshot, &names);
         if what == DefinitionFunction::Function {
             types::use_types(session_types::of(&names, true));
         }
@@ -444,12 +450,12 @@ impl AnalyzerCatalog {
         let shown = kernel(&call, if pretty { &arguments } else { &arguments[..1] });
         // The rupg library analyses a view again by itself, and then lacks some of a user's objects.
         if what == DefinitionFunction::View && shown.is_err() {
-            return self.shown_with(what, (oid, false), facts);
+            return self.shown_with(what, (oid, false), session_snapshot);
         }
         match shown? {
             Value::Text(text) if what == DefinitionFunction::View => {
-                let plain = self.query_of_view(oid, (self, facts))?.unwrap_or_default();
-                let text = self.completed_text(&text, Parentheses::of_format(pretty), &facts.schemas);
+                let plain = self.query_of_view(oid, (self, session_snapshot))?.unwrap_or_default();
+                let text = self.completed_text(&text, Parentheses::of_format(pretty), &session_snapshot.schemas);
                 Ok(Some(pretty::corrected(&format!("{plain};"), &text)))
             }
             Value::Text(text) => Ok(Some(tidied(&text))),
@@ -459,14 +465,17 @@ impl AnalyzerCatalog {
 
     /// Returns a policy's condition as `pg_get_expr` shows it. `id` is the id of the internal view that stores it.
     pub fn shown_condition(&self, id: u32, schemas: &[String]) -> Result<String> {
-        let facts = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
+        let session_snapshot = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
         let gone = || Error::internal(format!("the condition {id} of a policy is missing"));
-        self.deparsed_condition(self.stored_query(oids::oid_of_relation(id), &facts)?.ok_or_else(gone)?, &facts)
+        self.deparsed_condition(
+            self.stored_query(oids::oid_of_relation(id), &session_snapshot)?.ok_or_else(gone)?,
+            &session_snapshot,
+        )
     }
 
     /// Returns the analysed query of the view with this oid.
-    fn stored_query(&self, oid: u32, facts: &SessionSnapshot) -> Result<Option<Query>> {
-        let query = view_query(&Runtime::naming(facts, self), oid)?;
+    fn stored_query(&self, oid: u32, session_snapshot: &SessionSnapshot) -> Result<Option<Query>> {
+        let query = view_query(&Runtime::naming(session_snapshot, self), oid)?;
         let stored = self.catalog().relation(oid).and_then(|own| own.view.as_ref());
         query.map(|query| with_wait_policies(query, stored.map_or("", |own| own.text.as_str()), self)).transpose()
     }
@@ -477,8 +486,8 @@ impl AnalyzerCatalog {
         let mut names = AnalyzerCatalog::new();
         names.add_own(place)?;
         let schemas = vec![relations::INSIDE.to_owned(), INFORMATION_SCHEMA_NAME.to_owned()];
-        let facts = SessionSnapshot { schemas, ..SessionSnapshot::default() };
-        let query = names.query_of_view(oids::system(OWN + place as u32), (&names, &facts))?;
+        let session_snapshot = SessionSnapshot { schemas, ..SessionSnapshot::default() };
+        let query = names.query_of_view(oids::system(OWN + place as u32), (&names, &session_snapshot))?;
         Ok(query.map(|query| format!("{};", query.replace(&format!("{}.", quoted(relations::INSIDE)), ""))))
     }
 
@@ -487,14 +496,14 @@ impl AnalyzerCatalog {
     pub(crate) fn query_of_view(
         &self,
         oid: u32,
-        (now, facts): (&AnalyzerCatalog, &SessionSnapshot),
+        (now, session_snapshot): (&AnalyzerCatalog, &SessionSnapshot),
     ) -> Result<Option<String>> {
         let Some(view) = now.catalog().relation(oid).filter(|relation| relation.kind == RelKind::View) else {
             return Ok(None);
         };
-        let Some(query) = self.stored_query(oid, facts)? else { return Ok(None) };
+        let Some(query) = self.stored_query(oid, session_snapshot)? else { return Ok(None) };
         let columns: Vec<String> = view.columns.iter().map(|column| column.name.clone()).collect();
-        now.deparsed_query(query, &columns, facts).map(Some)
+        now.deparsed_query(query, &columns, session_snapshot).map(Some)
     }
 
     /// Qualifies the calls of aggregates that are not on the search path. The rupg library writes them unqualified.

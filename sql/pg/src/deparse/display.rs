@@ -139,8 +139,9 @@ impl<'a> Display<'a> {
                 ExprKind::Agg(call) => call.order.iter_mut().for_each(|key| self.qualify_sort_key(key)),
                 // The rupg library would write `???` for a user-defined type in a `regoperator`.
                 ExprKind::Const(value) if object_names::occur_in(expr.ty, value) => {
-                    let facts = SessionSnapshot { schemas: self.schemas.to_vec(), ..SessionSnapshot::default() };
-                    let runtime = Runtime::for_output(&facts, self.names);
+                    let session_snapshot =
+                        SessionSnapshot { schemas: self.schemas.to_vec(), ..SessionSnapshot::default() };
+                    let runtime = Runtime::for_output(&session_snapshot, self.names);
                     *value = object_names::printable(expr.ty, value, &runtime).into_owned();
                 }
                 ExprKind::ScalarArrayOp { func, any, args } => {

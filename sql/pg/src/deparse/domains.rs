@@ -85,8 +85,8 @@ impl AlterDomain {
             Node::AlterDomainStmt(alter) => {
                 let constraint = owned(alter.name.as_deref());
                 let change = match (alter.subtype, &alter.def) {
-                    (AlterDomainType::AD_AlterDefault, said) => DomainChange::Default(
-                        said.as_ref().map(|_| behind(statement.text(), token::DEFAULT)).transpose()?,
+                    (AlterDomainType::AD_AlterDefault, default) => DomainChange::Default(
+                        default.as_ref().map(|_| behind(statement.text(), token::DEFAULT)).transpose()?,
                     ),
                     (AlterDomainType::AD_SetNotNull, _) => DomainChange::NotNull(true),
                     (AlterDomainType::AD_DropNotNull, _) => DomainChange::NotNull(false),
@@ -110,7 +110,7 @@ impl AlterDomain {
 impl AnalyzerCatalog {
     /// For a CREATE DOMAIN over another domain, copies that domain's DEFAULT into the statement, because the rupg
     /// library does not inherit it. Returns `None` if the statement has its own DEFAULT or there is none to copy.
-    pub(crate) fn with_base_default(&self, statement: &Node, facts: &SessionSnapshot) -> Option<Node> {
+    pub(crate) fn with_base_default(&self, statement: &Node, session_snapshot: &SessionSnapshot) -> Option<Node> {
         let Node::CreateDomainStmt(create) = statement else { return None };
         let is_default =
             |clause: &Node| matches!(clause, Node::Constraint(clause) if clause.contype == ConstrType::CONSTR_DEFAULT);
@@ -118,10 +118,10 @@ impl AnalyzerCatalog {
             .typeName
             .as_ref()
             .filter(|base| base.arrayBounds.is_empty() && !create.constraints.iter().flatten().any(is_default))?;
-        let ((schema, name), runtime) = (name_of(&base.names), Runtime::naming(facts, self));
+        let ((schema, name), runtime) = (name_of(&base.names), Runtime::naming(session_snapshot, self));
         let within =
             |schema: &String| self.catalog().type_by_name(rupg_analyze::Env::namespace(&runtime, schema)?, &name);
-        let base = schema.as_ref().map_or_else(|| facts.schemas.iter().find_map(within), within)?;
+        let base = schema.as_ref().map_or_else(|| session_snapshot.schemas.iter().find_map(within), within)?;
         let stored = base.domain.as_ref()?.default.as_ref()?;
         let default = self.deparsing_aliases(None).ok()?.shown_expression(stored, 0, &[]).ok().map(|shown| shown.plain);
         crate::catalog::types::use_names(self);
@@ -186,7 +186,8 @@ impl AnalyzerCatalog {
     pub fn altered_domain(&self, id: u32, change: &DomainChange) -> Result<String> {
         const FORMAT_TYPE: u32 = 1081;
         // With an empty search path, every name is schema-qualified.
-        let (catalog, facts) = (self.catalog(), SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::default() });
+        let (catalog, session_snapshot) =
+            (self.catalog(), SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::default() });
         let mut types = catalog.types().filter(|row| oids::object_of(row.oid) == Some(id));
         let Some((row, domain)) = types.find_map(|row| Some((row, row.domain.as_ref()?))) else {
             let name = self.object(id).map(|object| object.name).unwrap_or_default();
@@ -217,7 +218,7 @@ impl AnalyzerCatalog {
                 checks.push((new_constraint_name(&row.name, name.as_ref(), &known), condition.clone()));
             }
         }
-        let runtime = Runtime::naming(&facts, self);
+        let runtime = Runtime::naming(&session_snapshot, self);
         let call = rupg_func::Call {
             session: &runtime,
             args: &[oid::OID, oid::INT4],

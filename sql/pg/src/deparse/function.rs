@@ -99,16 +99,22 @@ impl AnalyzerCatalog {
         &self,
         what: DefinitionFunction,
         oid: u32,
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
         let function = self.catalog().function(oid).filter(|own| own.src.is_empty());
         let Some((function, body)) = function.and_then(|own| Some((own, own.body.as_ref()?))) else {
-            return self.shown_with(what, (oid, false), facts);
+            return self.shown_with(what, (oid, false), session_snapshot);
         };
         let tokens = Tokens::new(&body.text);
-        let Some(begin) = atomic_start(&tokens) else { return self.with_return_body(what, (function, &tokens), facts) };
-        let deparser =
-            StatementDeparser { names: self, definition: Definition::Function(function), facts, pretty: false };
+        let Some(begin) = atomic_start(&tokens) else {
+            return self.with_return_body(what, (function, &tokens), session_snapshot);
+        };
+        let deparser = StatementDeparser {
+            names: self,
+            definition: Definition::Function(function),
+            session_snapshot,
+            pretty: false,
+        };
         let (mut text, mut at) = ("BEGIN ATOMIC\n".to_owned(), begin + 2);
         while at + 1 < tokens.all.len() {
             let end = tokens.until(at, &[]);
@@ -118,8 +124,10 @@ impl AnalyzerCatalog {
             }
             at = end + 1;
         }
-        let frame =
-            self.with_body(function, "SELECT")?.shown_with(what, (oid, false), facts)?.ok_or_else(unsupported)?;
+        let frame = self
+            .with_body(function, "SELECT")?
+            .shown_with(what, (oid, false), session_snapshot)?
+            .ok_or_else(unsupported)?;
         let (head, rest) = frame.rsplit_once("BEGIN ATOMIC\n").ok_or_else(unsupported)?;
         Ok(Some(format!("{head}{text}{}", rest.split_once(";\n").ok_or_else(unsupported)?.1)))
     }
@@ -129,14 +137,14 @@ impl AnalyzerCatalog {
         &self,
         what: DefinitionFunction,
         (function, tokens): (&Function, &Tokens<'_>),
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
         // The rupg library cannot print every body by itself, and then supplies only the text around it.
-        let shown = self.shown_with(what, (function.oid, false), facts).or_else(|_| {
+        let shown = self.shown_with(what, (function.oid, false), session_snapshot).or_else(|_| {
             let frame = format!("{} RETURN NULL", source(tokens, 0..tokens.until(0, &["return"])));
-            self.with_definition(function, &frame)?.shown_with(what, (function.oid, false), facts)
+            self.with_definition(function, &frame)?.shown_with(what, (function.oid, false), session_snapshot)
         })?;
-        let runtime = Runtime::naming(facts, self);
+        let runtime = Runtime::naming(session_snapshot, self);
         let (Some(shown), Some(SqlBody::Return(value))) =
             (&shown, rupg_analyze::function_sqlbody(&runtime, function.oid)?)
         else {
@@ -146,7 +154,7 @@ impl AnalyzerCatalog {
         let mut query = with_wait_policies(select_of(value), &written, self)?;
         mark_parameters(&mut query);
         let uncorrected = rupg_func::view_statement(&query, "v", &[], &runtime);
-        let text = self.deparsed_query(query, &[], facts)?;
+        let text = self.deparsed_query(query, &[], session_snapshot)?;
         if uncorrected.is_ok_and(|own| own.ends_with(&text)) {
             return Ok(Some(shown.clone()));
         }
@@ -164,7 +172,7 @@ impl StatementDeparser<'_> {
     /// [`WRITE_MARKER`]. The result begins with a space.
     pub(super) fn query_of_function(&self, function: &Function, text: &str) -> Result<String> {
         let names = self.names.with_body(function, text)?;
-        let body = rupg_analyze::function_sqlbody(&Runtime::naming(self.facts, &names), function.oid)?;
+        let body = rupg_analyze::function_sqlbody(&Runtime::naming(self.session_snapshot, &names), function.oid)?;
         let Some(SqlBody::Atomic(mut queries)) = body else { return Err(unsupported()) };
         let mut query = queries.pop().ok_or_else(unsupported)?;
         for cte in query.ctes.iter_mut().filter(|cte| cte.query.write.is_some()) {
@@ -172,6 +180,6 @@ impl StatementDeparser<'_> {
         }
         let mut query = with_wait_policies(query, text, &names)?;
         mark_parameters(&mut query);
-        Ok(format!(" {}", with_names(names.deparsed_query(query, &[], self.facts)?.trim_start(), function)))
+        Ok(format!(" {}", with_names(names.deparsed_query(query, &[], self.session_snapshot)?.trim_start(), function)))
     }
 }

@@ -83,10 +83,10 @@ impl AnalyzerCatalog {
         let catalog = self.catalog();
         let row = self.addresses(id).first().and_then(|address| catalog.type_by_oid(address.oid));
         let (Some(row), Some(Object { schema, name, .. })) = (row, self.object(id)) else { return Ok(None) };
-        let (name, facts) = (qualified(&schema, &name), SessionSnapshot::without_path());
+        let (name, session_snapshot) = (qualified(&schema, &name), SessionSnapshot::without_path());
         let typed = |oid: u32, type_mod: i32| match object_of(oid).or(oids::table_of(oid)) {
             Some(_) if type_mod < 0 => self.name_at(Address::new(PG_TYPE, oid), &[]).unwrap_or_default(),
-            _ => types::shown_with(oid, type_mod, &Runtime::naming(&facts, self)),
+            _ => types::shown_with(oid, type_mod, &Runtime::naming(&session_snapshot, self)),
         };
         let composite = catalog.relation(row.relation).filter(|relation| relation.kind == RelKind::Composite);
         Ok(match (&row.domain, composite, &row.range) {

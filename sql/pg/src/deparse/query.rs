@@ -31,7 +31,12 @@ pub(super) fn with_wait_policies(query: Query, text: &str, names: &AnalyzerCatal
 
 impl AnalyzerCatalog {
     /// Returns the plain text of a query, with this catalog's names. `columns` replace the names of its output columns.
-    pub(super) fn deparsed_query(&self, query: Query, columns: &[String], facts: &SessionSnapshot) -> Result<String> {
+    pub(super) fn deparsed_query(
+        &self,
+        query: Query,
+        columns: &[String],
+        session_snapshot: &SessionSnapshot,
+    ) -> Result<String> {
         // Add a second range table entry, so that the deparser qualifies every column, as PostgreSQL 15 does. It would
         // keep a plain VALUES list from being shown as such.
         let needs_second_entry = matches!(query.relations.as_slice(), [single] if {
@@ -39,12 +44,12 @@ impl AnalyzerCatalog {
             let shown_names = query.targets.iter().enumerate().map(|(at, own)| columns.get(at).unwrap_or(&own.name));
             single.values.is_none() || !own_names.eq(shown_names)
         });
-        self.print(query, (columns, needs_second_entry), facts)
+        self.print(query, (columns, needs_second_entry), session_snapshot)
     }
 
     /// Returns the WHERE condition of a query over one table, in the format of an expression of that table.
-    pub(super) fn deparsed_condition(&self, query: Query, facts: &SessionSnapshot) -> Result<String> {
-        let text = self.print(query, (&[], false), facts)?;
+    pub(super) fn deparsed_condition(&self, query: Query, session_snapshot: &SessionSnapshot) -> Result<String> {
+        let text = self.print(query, (&[], false), session_snapshot)?;
         let tokens = Tokens::new(&text);
         let keyword = tokens.until(0, &["where"]);
         // The lines of a subquery or of CASE are indented by one level less than in a view.
@@ -56,24 +61,24 @@ impl AnalyzerCatalog {
         &self,
         mut query: Query,
         (columns, needs_second_entry): (&[String], bool),
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> Result<String> {
         const HEAD: &str = "CREATE VIEW v AS ";
-        let mut display = Display::new(self, &facts.schemas);
+        let mut display = Display::new(self, &session_snapshot.schemas);
         display.query(&mut query);
         merged_columns::make_unique(&mut query);
         merged_columns::keep_in_set_operations(&mut query);
         markers::add(&mut query);
         let names = display.finish()?;
-        let runtime = Runtime::naming(facts, &names);
+        let runtime = Runtime::naming(session_snapshot, &names);
         let only = only::mark(&mut query, &runtime)?;
         if needs_second_entry {
             query.relations.push(query.relations[0].clone());
         }
         let text = only.write(tidied(&rupg_func::view_statement(&query, "v", columns, &runtime)?));
-        let text = names.completed_text(&text, Parentheses::All, &facts.schemas);
+        let text = names.completed_text(&text, Parentheses::All, &session_snapshot.schemas);
         let text = text.strip_prefix(HEAD).ok_or_else(|| Error::internal("a deparsed query has no text"))?;
-        names.with_aggregates(&markers::write(text.to_owned()), &facts.schemas)
+        names.with_aggregates(&markers::write(text.to_owned()), &session_snapshot.schemas)
     }
 }
 

@@ -55,15 +55,17 @@ impl StatementDeparser<'_> {
 
     /// Returns the rupg library's own text of the rule in `names`.
     fn uncorrected(&self, rule: &Rule, names: &AnalyzerCatalog) -> Result<String> {
-        let text =
-            names.shown_with(DefinitionFunction::Rule, (rule.oid, self.pretty), self.facts)?.ok_or_else(unsupported)?;
-        Ok(names.completed_text(&text, Parentheses::of_format(self.pretty), &self.facts.schemas))
+        let text = names
+            .shown_with(DefinitionFunction::Rule, (rule.oid, self.pretty), self.session_snapshot)?
+            .ok_or_else(unsupported)?;
+        Ok(names.completed_text(&text, Parentheses::of_format(self.pretty), &self.session_snapshot.schemas))
     }
 
     /// Deparses the rule without its actions. `text` is its source up to the keyword DO.
     fn head(&self, rule: &Rule, text: &str) -> Result<String> {
         let names = self.with_text(rule, format!("{text} DO NOTHING"))?;
-        let tree = rupg_analyze::rule_tree(&Runtime::naming(self.facts, &names), rule.oid)?.ok_or_else(unsupported)?;
+        let tree = rupg_analyze::rule_tree(&Runtime::naming(self.session_snapshot, &names), rule.oid)?
+            .ok_or_else(unsupported)?;
         let shown = self.uncorrected(rule, &names);
         if tree.qual.is_none() {
             return shown;
@@ -75,7 +77,7 @@ impl StatementDeparser<'_> {
             let frame = format!("{} WHERE true DO NOTHING", source(&tokens, 0..tokens.until(0, &["where"])));
             self.uncorrected(rule, &self.with_text(rule, frame)?)
         })?;
-        let plain = names.deparsed_query(Query { filter: tree.qual, ..tree.base }, &[], self.facts)?;
+        let plain = names.deparsed_query(Query { filter: tree.qual, ..tree.base }, &[], self.session_snapshot)?;
         let (own, tokens) = (Tokens::new(&plain), Tokens::new(&shown));
         let plain = source(&own, own.until(0, &["where"])..own.all.len());
         let span = tokens.span(tokens.until(0, &["where"])..tokens.until(0, &["do"]));
@@ -86,9 +88,10 @@ impl StatementDeparser<'_> {
     /// Deparses a query that may read the rule's OLD and NEW. The result begins with a space.
     pub(super) fn query_of_rule(&self, rule: &Rule, text: &str) -> Result<String> {
         let names = self.with_text(rule, format!("CREATE RULE r AS ON UPDATE TO t DO {text}"))?;
-        let tree = rupg_analyze::rule_tree(&Runtime::naming(self.facts, &names), rule.oid)?;
+        let tree = rupg_analyze::rule_tree(&Runtime::naming(self.session_snapshot, &names), rule.oid)?;
         let query = tree.and_then(|mut tree| tree.actions.pop()).ok_or_else(unsupported)?;
-        let plain = names.deparsed_query(super::query::with_wait_policies(query, text, &names)?, &[], self.facts)?;
+        let plain =
+            names.deparsed_query(super::query::with_wait_policies(query, text, &names)?, &[], self.session_snapshot)?;
         let Some(shown) = self.pretty.then(|| self.uncorrected(rule, &names).ok()).flatten() else {
             return Ok(format!(" {}", plain.trim_start()));
         };

@@ -36,7 +36,7 @@ pub(super) struct StatementDeparser<'a> {
     pub names: &'a AnalyzerCatalog,
     pub definition: Definition<'a>,
     /// The session settings to deparse under, including the caller's search path.
-    pub facts: &'a SessionSnapshot,
+    pub session_snapshot: &'a SessionSnapshot,
     /// Omit unnecessary parentheses.
     pub pretty: bool,
 }

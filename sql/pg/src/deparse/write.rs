@@ -110,10 +110,11 @@ impl StatementDeparser<'_> {
         let first = words + usize::from(is_only);
         let mut next = name_end(tokens, first);
         let name = source(tokens, first..next);
-        let table = self.names.input(oid::REGCLASS, name, self.facts)?.as_oid();
+        let table = self.names.input(oid::REGCLASS, name, self.session_snapshot)?.as_oid();
         let table = table.and_then(|oid| self.names.catalog().relation(oid)).ok_or_else(unsupported)?;
         next += usize::from(tokens.word(next) == "*");
-        let shown = self.names.output(oid::REGCLASS, &Value::Oid(table.oid), self.facts)?.unwrap_or_default();
+        let shown =
+            self.names.output(oid::REGCLASS, &Value::Oid(table.oid), self.session_snapshot)?.unwrap_or_default();
         let mut text = format!("{keyword} {}{shown}", if is_only { "ONLY " } else { "" });
         let (mut reference, has_as) = (quoted(&table.name), tokens.is(next, &["as"]));
         if has_as || !(verb == "insert" || tokens.is(next, &["set", "using", "where", ""])) {
@@ -161,8 +162,8 @@ impl Action<'_> {
             let Some(column) = self.table.columns.iter().find(|own| quoted(&own.name) == target) else {
                 return Ok(text);
             };
-            let (facts, (base, _)) = (SessionSnapshot::without_path(), types::below_domains(column.ty, -1));
-            let runtime = Runtime::naming(&facts, self.deparser.names);
+            let (session_snapshot, (base, _)) = (SessionSnapshot::without_path(), types::below_domains(column.ty, -1));
+            let runtime = Runtime::naming(&session_snapshot, self.deparser.names);
             text += &format!("::{}", types::shown_with(base, -1, &runtime));
         }
         self.deparser.expression(&text, self.with, &self.from)

@@ -11,30 +11,30 @@ use crate::{
     functions::operators::{Strategy, compare, is_same},
 };
 
-/// Returns whether `facts` together provably imply `claim`. None of the expressions may be volatile.
-pub fn implies(facts: &[&Expr], claim: &Expr, reads_row: &dyn Fn(&Expr) -> bool) -> bool {
+/// Returns whether `premises` together provably imply `claim`. None of the expressions may be volatile.
+pub fn implies(premises: &[&Expr], claim: &Expr, reads_row: &dyn Fn(&Expr) -> bool) -> bool {
     match &claim.kind {
         ExprKind::Const(value) => *value == Value::Bool(true),
-        ExprKind::Bool(BoolOp::And, parts) => parts.iter().all(|part| implies(facts, part, reads_row)),
-        ExprKind::Bool(BoolOp::Or, arms) if arms.iter().any(|arm| implies(facts, arm, reads_row)) => true,
-        _ => facts.iter().any(|fact| match &fact.kind {
+        ExprKind::Bool(BoolOp::And, parts) => parts.iter().all(|part| implies(premises, part, reads_row)),
+        ExprKind::Bool(BoolOp::Or, arms) if arms.iter().any(|arm| implies(premises, arm, reads_row)) => true,
+        _ => premises.iter().any(|premise| match &premise.kind {
             ExprKind::Bool(BoolOp::And, parts) => implies(&Vec::from_iter(parts), claim, reads_row),
             ExprKind::Bool(BoolOp::Or, arms) => arms.iter().all(|arm| implies(&[arm], claim, reads_row)),
-            _ => is_same(fact, claim) || by_values(fact, claim, reads_row) == Some(true),
+            _ => is_same(premise, claim) || by_values(premise, claim, reads_row) == Some(true),
         }),
     }
 }
 
-fn by_values(fact: &Expr, claim: &Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<bool> {
-    let (fact, claim) = (Predicate::of(fact, reads_row)?, Predicate::of(claim, reads_row)?);
+fn by_values(premise: &Expr, claim: &Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<bool> {
+    let (premise, claim) = (Predicate::of(premise, reads_row)?, Predicate::of(claim, reads_row)?);
     let holds = |left: &Value, strategy: Strategy, right: &Value| {
         compare(claim.class, left, right).is_some_and(|order| strategy.accepts(order))
     };
-    Some(match (&fact.test, &claim.test) {
+    Some(match (&premise.test, &claim.test) {
         (known, Test::IsNull(is_null)) => {
-            is_same(without_key(fact.subject), claim.subject) && matches!(known, Test::IsNull(true)) == *is_null
+            is_same(without_key(premise.subject), claim.subject) && matches!(known, Test::IsNull(true)) == *is_null
         }
-        _ if !is_same(fact.subject, claim.subject) || fact.class != claim.class => false,
+        _ if !is_same(premise.subject, claim.subject) || premise.class != claim.class => false,
         (Test::Compare(known, value), Test::Compare(wanted, bound)) => {
             let all = [Ordering::Less, Ordering::Equal, Ordering::Greater];
             match compare(claim.class, value.as_const()?, bound.as_const()?)? {

@@ -71,7 +71,7 @@ pub fn has_binary_order(type_oid: u32) -> bool {
 /// The prefix is empty if the binary format already sorts correctly ([`has_binary_order`]). It is also empty if
 /// `binary` is invalid, or if the value contains a type whose order may change, such as an enum.
 pub fn key_prefix(type_oid: u32, binary: &[u8]) -> Vec<u8> {
-    thread_local!(static FACTS: SessionSnapshot = SessionSnapshot::default());
+    thread_local!(static DEFAULT_SNAPSHOT: SessionSnapshot = SessionSnapshot::default());
     use_learned_for(type_oid);
     if !KeyEncoding::of(type_oid).is_stable() || has_binary_order(type_oid) {
         return Vec::new();
@@ -82,7 +82,10 @@ pub fn key_prefix(type_oid: u32, binary: &[u8]) -> Vec<u8> {
         oid::CIDR => oid::INET,
         base => base,
     };
-    let value = FACTS.with(|facts| io::receive(of, -1, binary, facts)).ok().filter(has_stable_fields);
+    let value = DEFAULT_SNAPSHOT
+        .with(|session_snapshot| io::receive(of, -1, binary, session_snapshot))
+        .ok()
+        .filter(has_stable_fields);
     value.and_then(|value| stored_sort_key(of, &value).ok()).unwrap_or_default()
 }
 

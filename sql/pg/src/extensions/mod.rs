@@ -185,7 +185,7 @@ fn word(option: &DefElem) -> Option<String> {
     }
 }
 
-fn said(options: &[Option<Node>], wanted: &str) -> Option<String> {
+fn option_word(options: &[Option<Node>], wanted: &str) -> Option<String> {
     options.iter().flatten().find_map(|option| match option {
         Node::DefElem(option) if option.defname.as_deref() == Some(wanted) => word(option),
         _ => None,
@@ -201,12 +201,12 @@ impl Statement {
             Node::CreateExtensionStmt(create) => Statement::Create(CreateExtension {
                 name: named(&create.extname),
                 if_not_exists: create.if_not_exists,
-                schema: said(&create.options, "schema"),
-                version: said(&create.options, "new_version"),
+                schema: option_word(&create.options, "schema"),
+                version: option_word(&create.options, "new_version"),
             }),
             Node::AlterExtensionStmt(alter) => {
                 let AlterExtensionStmt { extname, options } = &**alter;
-                Statement::Update { name: named(extname), version: said(options, "new_version") }
+                Statement::Update { name: named(extname), version: option_word(options, "new_version") }
             }
             Node::DropStmt(drop) if drop.removeType == ObjectType::OBJECT_EXTENSION => {
                 let name = |node: &Node| if let Node::String(name) = node { Some(name.to_string()) } else { None };
@@ -269,16 +269,16 @@ pub(crate) fn linked(node: &Node) -> Option<LinkedMember> {
         let Node::DefElem(option) = option else { continue };
         match (option.defname.as_deref(), &mut option.arg) {
             (Some("language"), Some(language @ Node::String(_))) => {
-                is_c = matches!(&*language, Node::String(said) if said.eq_ignore_ascii_case("c"));
+                is_c = matches!(&*language, Node::String(language_name) if language_name.eq_ignore_ascii_case("c"));
                 *language = Node::String("internal".into());
             }
-            (Some("as"), Some(Node::List(said))) => {
-                let text = |at: usize| match said.get(at) {
+            (Some("as"), Some(Node::List(definition))) => {
+                let text = |at: usize| match definition.get(at) {
                     Some(Some(Node::String(text))) => Some(text.to_string()),
                     _ => None,
                 };
                 found = text(0).map(|library| (library, text(1).unwrap_or_else(|| name.clone())));
-                *said = vec![Some(Node::String(STAND_IN.into()))];
+                *definition = vec![Some(Node::String(STAND_IN.into()))];
             }
             _ => {}
         }

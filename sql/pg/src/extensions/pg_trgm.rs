@@ -87,9 +87,10 @@ fn threshold(call: &Call<'_>, name: &str) -> Result<f32> {
 
 /// Returns the value of one of the extension's settings in a session.
 pub(crate) fn threshold_in(session: &dyn Session, name: &str) -> Result<f32> {
-    let said = session.setting(name);
-    let said = said.as_deref().or_else(|| super::default_setting(name)).and_then(|said| said.parse().ok());
-    said.ok_or_else(|| Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"{name}\"")))
+    let setting = session.setting(name);
+    let threshold = setting.as_deref().or_else(|| super::default_setting(name)).and_then(|text| text.parse().ok());
+    threshold
+        .ok_or_else(|| Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"{name}\"")))
 }
 
 /// Returns the trigrams of a text in order, including duplicates.

@@ -143,8 +143,10 @@ fn crypt(password: &str, salt: &str) -> Result<Value> {
         _ => return Err(invalid("invalid salt")),
     }
     let rounds = parts.next().filter(|rounds| rounds.len() == 2).and_then(|rounds| rounds.parse::<u32>().ok());
-    let said = parts.next().and_then(|rest| rest.get(..SALT));
-    let bytes = said.and_then(|said| letters().decode(said).ok()).and_then(|bytes| <[u8; 16]>::try_from(bytes).ok());
+    let salt_text = parts.next().and_then(|rest| rest.get(..SALT));
+    let bytes = salt_text
+        .and_then(|salt_text| letters().decode(salt_text).ok())
+        .and_then(|bytes| <[u8; 16]>::try_from(bytes).ok());
     let (Some(rounds), Some(bytes)) = (rounds, bytes) else { return Err(invalid("invalid salt")) };
     let hash = bcrypt::hash_with_salt(password, rounds, bytes).map_err(|_| invalid("invalid salt"))?;
     let hash = hash.format_for_version(bcrypt::Version::TwoA);

@@ -198,8 +198,8 @@ mod tests {
     fn values_are_those_of_postgresql() {
         let of = |name: &str, of: u32, modifier: i32| {
             let (number, ..) = OF_TYPES.iter().find(|(_, known, ..)| *known == name).unwrap();
-            let facts = SessionSnapshot::default();
-            let session = Runtime::about(&facts, of);
+            let session_snapshot = SessionSnapshot::default();
+            let session = Runtime::about(&session_snapshot, of);
             let by = Call { session: &session, args: &[], ret: 0, variadic: false, want: None };
             call(*number, &by, &[Value::Oid(of), Value::Int4(modifier)]).unwrap().remove(0)
         };

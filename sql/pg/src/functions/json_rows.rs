@@ -45,18 +45,18 @@ pub(crate) fn rows(form: Signature, call: &Call<'_>, arguments: &[Value], env: &
     let at = usize::from(form.has_base);
     let base = arguments.first().filter(|_| form.has_base);
     let base = if let Some(Value::Record(base)) = base { Some(&**base) } else { None };
-    let said = column_definitions::of_call(form.oid, arguments);
+    let definitions = column_definitions::of_call(form.oid, arguments);
     // If the column definition list has only one column, the rupg library expects that column's value rather than a
     // row.
-    let bare = !form.set && said.as_ref().is_some_and(|said| said.len() == 1);
-    let fields = match (row_type_fields(env, rupg_func::base_type(call.ret)), base, said) {
+    let bare = !form.set && definitions.as_ref().is_some_and(|definitions| definitions.len() == 1);
+    let fields = match (row_type_fields(env, rupg_func::base_type(call.ret)), base, definitions) {
         (Some(fields), ..) => fields.into_iter().map(|(name, oid, type_mod)| Field { name, oid, type_mod }).collect(),
-        (None, Some(base), said) => {
+        (None, Some(base), definitions) => {
             let fields = of_record(base);
-            said.map_or(Ok(()), |said| column_definitions::check(&base.types, &said))?;
+            definitions.map_or(Ok(()), |definitions| column_definitions::check(&base.types, &definitions))?;
             fields
         }
-        (None, None, Some(said)) => said,
+        (None, None, Some(definitions)) => definitions,
         (None, None, None) => return Err(no_columns(form)),
     };
     let Some(Value::Text(json)) = arguments.get(at) else {

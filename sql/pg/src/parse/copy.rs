@@ -38,7 +38,7 @@ pub struct RawCopyOption {
     /// The option's name, in lower case.
     pub name: String,
     /// The option's argument.
-    pub said: CopyOptionValue,
+    pub value: CopyOptionValue,
     /// The option's byte offset in the statement.
     pub at: Option<usize>,
 }
@@ -133,7 +133,7 @@ fn names(list: &[Option<Node>]) -> Vec<String> {
 pub(crate) fn option(node: &Node) -> Option<RawCopyOption> {
     let Node::DefElem(option) = node else { return None };
     let DefElem { defname, arg, location, .. } = &**option;
-    let said = match arg {
+    let option_value = match arg {
         None => CopyOptionValue::Nothing,
         Some(Node::A_Star(_)) => CopyOptionValue::All,
         Some(Node::List(list)) => CopyOptionValue::Names(names(list)),
@@ -142,7 +142,11 @@ pub(crate) fn option(node: &Node) -> Option<RawCopyOption> {
         Some(Node::Float(text) | Node::String(text)) => CopyOptionValue::Text(text.to_string()),
         Some(_) => return None,
     };
-    Some(RawCopyOption { name: defname.as_deref()?.to_owned(), said, at: usize::try_from(*location).ok() })
+    Some(RawCopyOption {
+        name: defname.as_deref()?.to_owned(),
+        value: option_value,
+        at: usize::try_from(*location).ok(),
+    })
 }
 
 #[cfg(test)]
@@ -154,8 +158,8 @@ mod tests {
         let copy = Copy::parse("copy (select ')' from t where (a)) to stdout (format csv, force_quote *)").unwrap();
         assert_eq!((&copy.query[..], copy.table, copy.from), ("select ')' from t where (a)", None, false));
         let [format, force] = &copy.options[..] else { panic!("{:?}", copy.options) };
-        assert_eq!((&format.name[..], &format.said), ("format", &CopyOptionValue::Text("csv".into())));
-        assert_eq!((&force.name[..], &force.said, force.at), ("force_quote", &CopyOptionValue::All, Some(58)));
+        assert_eq!((&format.name[..], &format.value), ("format", &CopyOptionValue::Text("csv".into())));
+        assert_eq!((&force.name[..], &force.value, force.at), ("force_quote", &CopyOptionValue::All, Some(58)));
         let copy = Copy::parse("COPY s.t (a, \"B\") FROM STDIN WITH CSV HEADER WHERE a > 1 ;").unwrap();
         assert_eq!(copy.table, Some((Some("s".into()), "t".into())));
         assert_eq!((copy.columns, copy.condition), (vec!["a".into(), "B".into()], Some(" a > 1 ".into())));

@@ -107,9 +107,12 @@ fn tables(relations: &[Option<Node>]) -> Vec<MaintenanceTarget> {
         _ => None,
     };
     let table = |node: &Option<Node>| match node {
-        Some(Node::VacuumRelation(said)) => {
-            let relation = said.relation.as_deref()?;
-            Some(MaintenanceTarget { table: name(relation), columns: said.va_cols.iter().filter_map(column).collect() })
+        Some(Node::VacuumRelation(vacuum_relation)) => {
+            let relation = vacuum_relation.relation.as_deref()?;
+            Some(MaintenanceTarget {
+                table: name(relation),
+                columns: vacuum_relation.va_cols.iter().filter_map(column).collect(),
+            })
         }
         _ => None,
     };
@@ -175,20 +178,22 @@ impl Maintenance {
         let (full, skip_locked) = (has_option("full"), has_option("skip_locked"));
         vacuum.map_or(Ok(()), |vacuum| check_options(vacuum, analyzes, full))?;
         let index = if let Node::RepackStmt(cluster) = &statement.node { cluster.indexname.as_deref() } else { None };
-        let said = |tag, alone, kept| {
+        let maintenance = |tag, alone, kept| {
             Ok(Maintenance { tag, alone, kept, analyzes, full, skip_locked, index: index.map(str::to_owned) })
         };
         match &statement.node {
-            Node::VacuumStmt(vacuum) if vacuum.is_vacuumcmd => said("VACUUM", Some("VACUUM"), tables(&vacuum.rels)),
-            Node::VacuumStmt(analyze) => said("ANALYZE", None, tables(&analyze.rels)),
-            Node::CheckPointStmt(_) => said("CHECKPOINT", None, Vec::new()),
+            Node::VacuumStmt(vacuum) if vacuum.is_vacuumcmd => {
+                maintenance("VACUUM", Some("VACUUM"), tables(&vacuum.rels))
+            }
+            Node::VacuumStmt(analyze) => maintenance("ANALYZE", None, tables(&analyze.rels)),
+            Node::CheckPointStmt(_) => maintenance("CHECKPOINT", None, Vec::new()),
             Node::RepackStmt(cluster) => {
-                let relation = cluster.relation.as_deref().and_then(|said| said.relation.as_deref());
+                let relation = cluster.relation.as_deref().and_then(|range_var| range_var.relation.as_deref());
                 let kept: Vec<MaintenanceTarget> = relation
                     .map(|relation| MaintenanceTarget { table: name(relation), columns: Vec::new() })
                     .into_iter()
                     .collect();
-                said("CLUSTER", kept.is_empty().then_some("CLUSTER"), kept)
+                maintenance("CLUSTER", kept.is_empty().then_some("CLUSTER"), kept)
             }
             _ => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "such a statement is not supported yet")),
         }

@@ -86,14 +86,20 @@ impl AnalyzerCatalog {
 
     /// Runs ATTACH PARTITION with PostgreSQL's checks of columns and bounds, and returns the bound in its stored form.
     /// `bound` is `FOR VALUES …` or `DEFAULT`.
-    pub fn become_partition(&mut self, id: u32, parent: u32, bound: &str, facts: &SessionSnapshot) -> Result<String> {
+    pub fn become_partition(
+        &mut self,
+        id: u32,
+        parent: u32,
+        bound: &str,
+        session_snapshot: &SessionSnapshot,
+    ) -> Result<String> {
         let name = |oid: u32| {
             let found = self.relation(oid).ok_or_else(|| Error::internal(format!("relation {oid} was not made")))?;
             Ok::<_, Error>(qualified(found.0, found.1))
         };
         let text = format!("ALTER TABLE {} ATTACH PARTITION {} {bound}", name(oid_of(parent))?, name(oid_of(id))?);
         self.collations.of_bounds = self.bound_collators(parent)?;
-        let attached = parse(&text)?.iter().try_for_each(|parsed| self.run(parsed, facts).map(drop));
+        let attached = parse(&text)?.iter().try_for_each(|parsed| self.run(parsed, session_snapshot).map(drop));
         self.collations.of_bounds.clear();
         attached.and_then(|()| self.partition_bound(id))
     }
@@ -114,8 +120,8 @@ impl AnalyzerCatalog {
     pub fn partition_bound(&self, id: u32) -> Result<String> {
         let of = self.catalog().relation(oid_of(id)).and_then(|relation| relation.partition_of.as_ref());
         let of = of.ok_or_else(|| Error::internal("a table did not become a partition"))?;
-        let (facts, mut bound) = (SessionSnapshot::default(), of.bound.clone());
-        let runtime = Runtime::naming(&facts, self);
+        let (session_snapshot, mut bound) = (SessionSnapshot::default(), of.bound.clone());
+        let runtime = Runtime::naming(&session_snapshot, self);
         for stored in constants_of(&mut bound) {
             let mut constant = node::read(stored)?;
             if let ExprKind::Const(value) = &mut constant.kind
@@ -192,15 +198,16 @@ impl AnalyzerCatalog {
     /// Parses a stored bound into the form that the rupg library's catalog uses.
     fn bound(&self, parent: u32, text: &str) -> Result<PartitionBound> {
         let unknown = || Error::internal(format!("{text} is no bound of a partition"));
-        let said = parse(&format!("ALTER TABLE p ATTACH PARTITION c {text}"))?.pop().ok_or_else(unknown)?;
-        let said = said_bound(&said.node).ok_or_else(unknown)?;
+        let statement = parse(&format!("ALTER TABLE p ATTACH PARTITION c {text}"))?.pop().ok_or_else(unknown)?;
+        let bound_spec = attach_bound_spec(&statement.node).ok_or_else(unknown)?;
         let parent = self.catalog().relation(parent).ok_or_else(unknown)?;
         let types = key_types(parent)?;
-        let facts = SessionSnapshot::default();
+        let session_snapshot = SessionSnapshot::default();
         // If the key has only built-in types, do not register the catalog's row types on this thread. Doing that for
         // each bound would make loading n partitions take O(n³) time.
         let is_builtin = types.iter().all(|(oid, _)| *oid < rupg_catalog::FIRST_NORMAL_OID);
-        let runtime = if is_builtin { Runtime::about(&facts, 0) } else { Runtime::naming(&facts, self) };
+        let runtime =
+            if is_builtin { Runtime::about(&session_snapshot, 0) } else { Runtime::naming(&session_snapshot, self) };
         let constant = |node: &Option<Node>, (oid, type_mod): (u32, i32)| {
             let Some(text) = node.as_ref().map(constant_text).transpose()?.flatten() else { return Ok(None) };
             let value = match object_names::occur_in_type(oid, Some(&**self.catalog())) {
@@ -216,16 +223,18 @@ impl AnalyzerCatalog {
             }),
             node => constant(node, *of)?.map(RangeDatum::Value).ok_or_else(unknown),
         };
-        Ok(match said.strategy {
-            _ if said.is_default => PartitionBound::Default,
-            b'h' => PartitionBound::Hash { modulus: said.modulus, remainder: said.remainder },
+        Ok(match bound_spec.strategy {
+            _ if bound_spec.is_default => PartitionBound::Default,
+            b'h' => PartitionBound::Hash { modulus: bound_spec.modulus, remainder: bound_spec.remainder },
             b'l' => {
                 let of = types.first().copied().unwrap_or_default();
-                PartitionBound::List(said.listdatums.iter().map(|node| constant(node, of)).collect::<Result<_>>()?)
+                PartitionBound::List(
+                    bound_spec.listdatums.iter().map(|node| constant(node, of)).collect::<Result<_>>()?,
+                )
             }
             _ => PartitionBound::Range {
-                lower: said.lowerdatums.iter().zip(&types).map(edge).collect::<Result<_>>()?,
-                upper: said.upperdatums.iter().zip(&types).map(edge).collect::<Result<_>>()?,
+                lower: bound_spec.lowerdatums.iter().zip(&types).map(edge).collect::<Result<_>>()?,
+                upper: bound_spec.upperdatums.iter().zip(&types).map(edge).collect::<Result<_>>()?,
             },
         })
     }
@@ -259,7 +268,7 @@ fn constants_of(bound: &mut PartitionBound) -> Vec<&mut String> {
     }
 }
 
-fn said_bound(node: &Node) -> Option<&PartitionBoundSpec> {
+fn attach_bound_spec(node: &Node) -> Option<&PartitionBoundSpec> {
     let Node::AlterTableStmt(alter) = node else { return None };
     let Some(Some(Node::AlterTableCmd(command))) = alter.cmds.first() else { return None };
     let Some(Node::PartitionCmd(partition)) = &command.def else { return None };
@@ -307,7 +316,7 @@ mod tests {
             (rupg_types::oid::BOOL, "IN (true, NULL)"),
             (rupg_types::oid::VARBIT, "IN (B'101', NULL)"),
         ];
-        for (oid, said) in types {
+        for (oid, bound_text) in types {
             let family = || {
                 let mut names = AnalyzerCatalog::new();
                 names.add_partitioned(1, ("public", "p"), &[column("a", oid)], &[], "LIST (a)").unwrap();
@@ -316,7 +325,7 @@ mod tests {
             };
             let mut names = family();
             let bound =
-                names.become_partition(2, 1, &format!("FOR VALUES {said}"), &SessionSnapshot::default()).unwrap();
+                names.become_partition(2, 1, &format!("FOR VALUES {bound_text}"), &SessionSnapshot::default()).unwrap();
             let mut again = family();
             again.attach(2, 1, &bound).unwrap();
             assert_eq!(
@@ -338,8 +347,8 @@ mod tests {
             names
         };
         let mut names = family();
-        let said = "FOR VALUES FROM ('2024-01-01'::date + 1, MINVALUE) TO ('2024-02-01', -5)";
-        let bound = names.become_partition(2, 1, said, &SessionSnapshot::default()).unwrap();
+        let bound_text = "FOR VALUES FROM ('2024-01-01'::date + 1, MINVALUE) TO ('2024-02-01', -5)";
+        let bound = names.become_partition(2, 1, bound_text, &SessionSnapshot::default()).unwrap();
         assert_eq!(bound, "FOR VALUES FROM ('2024-01-02', MINVALUE) TO ('2024-02-01', '-5')");
         assert_eq!(names.become_partition(3, 1, "DEFAULT", &SessionSnapshot::default()).unwrap(), "DEFAULT");
         let mut again = family();

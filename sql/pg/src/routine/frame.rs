@@ -46,10 +46,10 @@ impl<'a> Frame<'a> {
     }
 
     /// Returns the session's current user, search path and settings, for analysing a statement.
-    pub(super) fn facts(&self) -> SessionSnapshot {
+    pub(super) fn session_snapshot(&self) -> SessionSnapshot {
         let runtime = self.runtime();
-        let user = runtime.authority().map_or_else(|| runtime.facts.user.clone(), User::of);
-        SessionSnapshot { user, schemas: runtime.schemas(), ..runtime.current_facts() }
+        let user = runtime.authority().map_or_else(|| runtime.session_snapshot.user.clone(), User::of);
+        SessionSnapshot { user, schemas: runtime.schemas(), ..runtime.current_session_snapshot() }
     }
 
     pub(super) fn view(&self) -> Rc<CatalogView> {
@@ -162,7 +162,8 @@ impl<'a> Frame<'a> {
         self.cover(parsed.text())?;
         let prepared = self.lock(|| {
             let runtime = self.runtime();
-            let statement = Statement::new(parsed, Arc::clone(runtime.shared_names()?), &[], false, &self.facts())?;
+            let statement =
+                Statement::new(parsed, Arc::clone(runtime.shared_names()?), &[], false, &self.session_snapshot())?;
             statement.check_privileges()?;
             PreparedStatement::new(statement, &runtime)
         })?;

@@ -36,8 +36,8 @@ pub use stack::{CALL_STACK_BYTES, is_in_user_function, user_function_calls};
 
 impl<'a> Runtime<'a> {
     /// Creates the runtime for a statement or a stored expression that was analysed with `names`.
-    pub fn new(facts: &'a SessionSnapshot, names: &Arc<AnalyzerCatalog>, host: &'a dyn Host) -> Self {
-        Runtime::running(facts, names, host).calling(&UserFunctions)
+    pub fn new(session_snapshot: &'a SessionSnapshot, names: &Arc<AnalyzerCatalog>, host: &'a dyn Host) -> Self {
+        Runtime::running(session_snapshot, names, host).calling(&UserFunctions)
     }
 
     /// Runs the function with this oid as an event trigger of the command `tag`. Fails if the function does.
@@ -49,8 +49,8 @@ impl<'a> Runtime<'a> {
     }
 
     /// Creates a runtime for handling values of one type outside a statement.
-    pub(crate) fn for_type(facts: &'a SessionSnapshot, oid: u32) -> Self {
-        Runtime::about(facts, oid).calling(&UserFunctions)
+    pub(crate) fn for_type(session_snapshot: &'a SessionSnapshot, oid: u32) -> Self {
+        Runtime::about(session_snapshot, oid).calling(&UserFunctions)
     }
 }
 

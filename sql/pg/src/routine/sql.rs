@@ -135,8 +135,8 @@ type RewrittenParts = Vec<(Rc<PreparedStatement>, bool)>;
 /// statements. Returns `None` if no rule applies.
 fn prepare_with_rules(frame: &Frame<'_>, statement: (u32, usize), types: &[u32]) -> Result<Option<RewrittenParts>> {
     'analysis: loop {
-        let (runtime, facts) = (frame.runtime(), frame.facts());
-        let statements = sql_body_rules::rewrite(statement, types, &runtime, &facts);
+        let (runtime, session_snapshot) = (frame.runtime(), frame.session_snapshot());
+        let statements = sql_body_rules::rewrite(statement, types, &runtime, &session_snapshot);
         runtime.activate();
         let Some(statements) = statements? else { return Ok(None) };
         let mut parts = Vec::new();

@@ -184,8 +184,9 @@ impl AnalyzerCatalog {
     }
 
     fn trigger_condition(&self, trigger: u32) -> Result<Option<Condition>> {
-        let facts = SessionSnapshot::default();
-        let Some((_, mut test)) = rupg_analyze::trigger_when(&Runtime::naming(&facts, self), trigger)? else {
+        let session_snapshot = SessionSnapshot::default();
+        let Some((_, mut test)) = rupg_analyze::trigger_when(&Runtime::naming(&session_snapshot, self), trigger)?
+        else {
             return Ok(None);
         };
         base_type::prepare(&mut test, self.catalog())?;
@@ -285,7 +286,7 @@ impl Trigger {
             }
         };
         let registers = condition.columns.iter().map(value).collect::<Result<Vec<_>>>()?;
-        let runtime = Runtime::new(runtime.facts, &self.names, runtime.host());
+        let runtime = Runtime::new(runtime.session_snapshot, &self.names, runtime.host());
         condition.test.is_true(&mut RowEnvironment::new(&registers, &[], &runtime))
     }
 
@@ -326,7 +327,7 @@ impl Trigger {
             old,
             system_columns,
         };
-        let own = Runtime::new(runtime.facts, &self.names, runtime.host());
+        let own = Runtime::new(runtime.session_snapshot, &self.names, runtime.host());
         let function = catalog.function(self.row.function).filter(|known| known.lang == PLPGSQL);
         let Some(function) = function else { return trigger_functions::call(&own, call) };
         let mut scope = runtime.call_scope().of_function(function.volatile == b'v', false);

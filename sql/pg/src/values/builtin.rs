@@ -110,16 +110,16 @@ impl Builtin {
         Builtin { name, takes, gives, is_immutable: steps.iter().all(Step::is_immutable), steps }
     }
 
-    /// Computes the result for non-NULL arguments. `facts` supplies the session's settings, and is called only if the
+    /// Computes the result for non-NULL arguments. `session_snapshot` supplies the session's settings, and is called only if the
     /// result depends on them.
-    pub fn call(&self, arguments: &[Value], facts: impl FnOnce() -> SessionSnapshot) -> Result<Value> {
+    pub fn call(&self, arguments: &[Value], session_snapshot: impl FnOnce() -> SessionSnapshot) -> Result<Value> {
         let run = |runtime: &Runtime<'_>| {
             let first = self.steps[0].run(arguments, runtime)?;
             self.steps[1..].iter().try_fold(first, |value, step| step.run(&[value], runtime))
         };
         match self.is_immutable {
             true => NO_SESSION.with(run),
-            false => run(&Runtime::without_names(&facts())),
+            false => run(&Runtime::without_names(&session_snapshot())),
         }
         .map_err(pg15::worded)
     }

@@ -38,10 +38,10 @@ impl Operator {
 
     /// Returns whether the operator, which must be immutable, is true for two non-NULL values.
     pub fn holds(self, operands: &[Value; 2]) -> Result<bool> {
-        thread_local!(static FACTS: SessionSnapshot = SessionSnapshot::default());
+        thread_local!(static DEFAULT_SNAPSHOT: SessionSnapshot = SessionSnapshot::default());
         let kernel = rupg_func::kernel(self.row.code).ok_or_else(|| not_yet(&format!("operator {}", self.shown())))?;
-        FACTS.with(|facts| {
-            let (session, args) = (&Runtime::about(facts, self.operand), &[self.operand; 2]);
+        DEFAULT_SNAPSHOT.with(|session_snapshot| {
+            let (session, args) = (&Runtime::about(session_snapshot, self.operand), &[self.operand; 2]);
             let call = Call { session, args, ret: oid::BOOL, variadic: false, want: None };
             Ok(kernel(&call, operands)? == Value::Bool(true))
         })

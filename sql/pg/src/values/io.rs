@@ -19,22 +19,23 @@ pub fn shown_with(oid: u32, type_mod: i32) -> String {
 
 /// Parses a built-in type's name, such as `varchar(10)`, `interval day to second` or `int[]`, into its oid and
 /// modifier. Fails with 42704 for an unknown type, and with 42601 for bad syntax.
-pub fn named(text: &str, facts: &SessionSnapshot) -> Result<(u32, i32)> {
-    named_among(text, &AnalyzerCatalog::new(), facts)
+pub fn named(text: &str, session_snapshot: &SessionSnapshot) -> Result<(u32, i32)> {
+    named_among(text, &AnalyzerCatalog::new(), session_snapshot)
 }
 
 /// Parses a type name into its oid and modifier. Unlike `named`, it also finds the user-defined types in `names`.
-pub fn named_among(text: &str, names: &AnalyzerCatalog, facts: &SessionSnapshot) -> Result<(u32, i32)> {
-    let (oid, type_mod) = rupg_analyze::parse_type(text, &Runtime::naming(facts, names))?.map_err(|error| {
-        crate::extensions::vector::missing_type(&error).map_or(error, crate::parse::parsed::not_yet)
-    })?;
+pub fn named_among(text: &str, names: &AnalyzerCatalog, session_snapshot: &SessionSnapshot) -> Result<(u32, i32)> {
+    let (oid, type_mod) =
+        rupg_analyze::parse_type(text, &Runtime::naming(session_snapshot, names))?.map_err(|error| {
+            crate::extensions::vector::missing_type(&error).map_or(error, crate::parse::parsed::not_yet)
+        })?;
     catalog::check_modifier(oid, type_mod)?;
     Ok((oid, type_mod))
 }
 
 /// Calls the type's input function. Fails with 22P02 or a similar code.
-pub fn input(oid: u32, type_mod: i32, text: &str, facts: &SessionSnapshot) -> Result<Value> {
-    forms::input(oid, &pg15::input_text(oid, text)?, type_mod, &Runtime::for_type(facts, oid))
+pub fn input(oid: u32, type_mod: i32, text: &str, session_snapshot: &SessionSnapshot) -> Result<Value> {
+    forms::input(oid, &pg15::input_text(oid, text)?, type_mod, &Runtime::for_type(session_snapshot, oid))
 }
 
 /// Like `input`, with a fast path for types that need no session: booleans, integers, floats, `oid`, `bytea` and
@@ -91,11 +92,11 @@ pub fn builtin_parts(oid: u32) -> Vec<u32> {
 
 /// Checks the domain constraints of a value and of its nested values. Fails with 23514 if a CHECK is violated, and with
 /// 23502 if NOT NULL is.
-pub fn check_domain(oid: u32, value: &Value, facts: &SessionSnapshot) -> Result<()> {
+pub fn check_domain(oid: u32, value: &Value, session_snapshot: &SessionSnapshot) -> Result<()> {
     if crate::oids::object_of(oid).is_none() && !types::is_stored_row_type(oid) {
         return Ok(());
     }
-    let runtime = Runtime::for_type(facts, oid);
+    let runtime = Runtime::for_type(session_snapshot, oid);
     let check = || nested_domains::violation(oid, value, &runtime)?.map_or(Ok(()), Err);
     check().or_else(|error| match types::names_of(oid) {
         // These errors may mean that the constraint calls a user-defined function. Such functions are not registered
@@ -110,11 +111,11 @@ pub fn check_domain(oid: u32, value: &Value, facts: &SessionSnapshot) -> Result<
 }
 
 /// Returns a value's text form, using its type's output function. Returns `None` for NULL.
-pub fn output(oid: u32, value: &Value, facts: &SessionSnapshot) -> Result<Option<String>> {
+pub fn output(oid: u32, value: &Value, session_snapshot: &SessionSnapshot) -> Result<Option<String>> {
     if value.is_null() {
         return Ok(None);
     }
-    Runtime::for_type(facts, oid).output(oid, value).map(Some)
+    Runtime::for_type(session_snapshot, oid).output(oid, value).map(Some)
 }
 
 /// Appends the text form of a `real` or `double precision` value. Appends nothing for other values.
@@ -135,7 +136,7 @@ const EMPTY_QUERY: &[u8] = &[0; 4];
 const EMPTY_VECTOR_BYTES: usize = 20;
 
 /// Decodes a value's binary form with the type's receive function. Fails with 22P03 for malformed bytes.
-pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &SessionSnapshot) -> Result<Value> {
+pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &SessionSnapshot) -> Result<Value> {
     // A fast path, because scans read many numerics and these need no type lookup.
     if oid == oid::NUMERIC {
         let mut reader = Recv::new(bytes);
@@ -153,7 +154,7 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &SessionSnapshot) -
     if oid == oid::ANYARRAY
         && let Some(of) = array_type_in(bytes)
     {
-        return receive(of, -1, bytes, facts).map(|array| any_array::wrap(of, array));
+        return receive(of, -1, bytes, session_snapshot).map(|array| any_array::wrap(of, array));
     }
     let is_row = |oid: u32| builtin::type_by_oid(below_domains(oid, -1).0).is_some_and(|row| row.kind == b'c');
     let element = builtin::type_by_oid(oid).filter(|row| row.category == b'A').map(|row| row.elem);
@@ -161,21 +162,21 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &SessionSnapshot) -
         // PostgreSQL can send the following three kinds of value but refuses to receive them. FlareDB must decode them,
         // because tables and results store the binary form.
         _ if matches!(oid, oid::OIDVECTOR | oid::INT2VECTOR) && bytes.len() == EMPTY_VECTOR_BYTES => {
-            input(oid, type_mod, "", facts)
+            input(oid, type_mod, "", session_snapshot)
         }
-        None if oid == oid::TSQUERY && bytes == EMPTY_QUERY => input(oid, type_mod, "", facts),
+        None if oid == oid::TSQUERY && bytes == EMPTY_QUERY => input(oid, type_mod, "", session_snapshot),
         None if oid == oid::TIMETZ
             && let Some(value) = far_zone(bytes) =>
         {
             Ok(value)
         }
-        None if is_row(oid) => receive_row(&mut Recv::new(bytes), facts),
+        None if is_row(oid) => receive_row(&mut Recv::new(bytes), session_snapshot),
         Some(element) if is_row(element) || matches!(element, oid::TSQUERY | oid::TIMETZ) => {
             let mut failed = None;
             let array = array_recv(&mut Recv::new(bytes), element, |bytes| {
                 let received = match element {
-                    oid::TSQUERY | oid::TIMETZ => receive(element, type_mod, bytes.rest(), facts),
-                    _ => receive_row(bytes, facts),
+                    oid::TSQUERY | oid::TIMETZ => receive(element, type_mod, bytes.rest(), session_snapshot),
+                    _ => receive_row(bytes, session_snapshot),
                 };
                 Ok(received.unwrap_or_else(|error| {
                     failed.get_or_insert(error);
@@ -184,19 +185,19 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &SessionSnapshot) -
             })?;
             failed.map_or_else(|| Ok(Value::Array(Box::new(array))), Err)
         }
-        None if builtin::range_subtype(oid).is_some_and(is_row) => receive_range(oid, bytes, facts),
+        None if builtin::range_subtype(oid).is_some_and(is_row) => receive_range(oid, bytes, session_snapshot),
         None if builtin::multirange_range(oid).and_then(builtin::range_subtype).is_some_and(is_row) => {
             let range = builtin::multirange_range(oid).unwrap_or_default();
             let mut ranges = Vec::new();
             multirange_recv(&mut Recv::new(bytes), |bytes| {
-                if let Value::Range(range) = receive_range(range, bytes, facts)? {
+                if let Value::Range(range) = receive_range(range, bytes, session_snapshot)? {
                     ranges.push(*range);
                 }
                 Ok::<(), rupg_common::Error>(())
             })?;
             Ok(Value::Multirange(ranges))
         }
-        _ => rupg_func::receive(oid, bytes, type_mod, 1, &Runtime::for_type(facts, oid)),
+        _ => rupg_func::receive(oid, bytes, type_mod, 1, &Runtime::for_type(session_snapshot, oid)),
     }
 }
 
@@ -217,23 +218,24 @@ fn far_zone(bytes: &[u8]) -> Option<Value> {
 }
 
 /// Decodes the binary form of a range whose bounds are rows, like PostgreSQL's `range_recv`.
-fn receive_range(oid: u32, bytes: &[u8], facts: &SessionSnapshot) -> Result<Value> {
+fn receive_range(oid: u32, bytes: &[u8], session_snapshot: &SessionSnapshot) -> Result<Value> {
     let (flags, lower, upper) = range_recv(&mut Recv::new(bytes)).map_err(rupg_func::type_error)?;
     let subtype = builtin::range_subtype(oid).unwrap_or_default();
-    let bound = |bytes: Option<&[u8]>| bytes.map_or(Ok(Value::Null), |bytes| receive(subtype, -1, bytes, facts));
+    let bound =
+        |bytes: Option<&[u8]>| bytes.map_or(Ok(Value::Null), |bytes| receive(subtype, -1, bytes, session_snapshot));
     Ok(Value::Range(Box::new(Range { flags, lower: bound(lower)?, upper: bound(upper)? })))
 }
 
 /// Decodes the binary form of a row, like PostgreSQL's `record_recv`: the number of fields, then the type, length and
 /// bytes of each field.
-fn receive_row(bytes: &mut Recv<'_>, facts: &SessionSnapshot) -> Result<Value> {
+fn receive_row(bytes: &mut Recv<'_>, session_snapshot: &SessionSnapshot) -> Result<Value> {
     let count = usize::try_from(bytes.i32()?).unwrap_or(0);
     let (mut types, mut values) = (Vec::new(), Vec::new());
     for _ in 0..count {
         let oid = bytes.u32()?;
         types.push(oid);
         values.push(match usize::try_from(bytes.i32()?) {
-            Ok(length) => receive(oid, -1, bytes.bytes(length)?, facts)?,
+            Ok(length) => receive(oid, -1, bytes.bytes(length)?, session_snapshot)?,
             Err(_) => Value::Null,
         });
     }
@@ -252,8 +254,8 @@ pub fn send(oid: u32, value: &Value) -> Result<Vec<u8>> {
 impl AnalyzerCatalog {
     /// Parses a value of `regclass` or another `reg*` type, by looking up the name in this catalog. Fails with 42P01,
     /// 42704 or 42883 for an unknown name.
-    pub fn input(&self, oid: u32, text: &str, facts: &SessionSnapshot) -> Result<Value> {
-        forms::input(oid, text, -1, &Runtime::naming(facts, self))
+    pub fn input(&self, oid: u32, text: &str, session_snapshot: &SessionSnapshot) -> Result<Value> {
+        forms::input(oid, text, -1, &Runtime::naming(session_snapshot, self))
     }
     /// Returns the binary form of a value whose type needs this catalog, such as a row that contains table rows.
     pub fn send(&self, oid: u32, value: &Value) -> Result<Vec<u8>> {
@@ -265,10 +267,10 @@ impl AnalyzerCatalog {
     }
     /// Returns the text form of a value that needs this catalog: a row of a table or view, or a `regclass` or other
     /// `reg*` value.
-    pub fn output(&self, oid: u32, value: &Value, facts: &SessionSnapshot) -> Result<Option<String>> {
+    pub fn output(&self, oid: u32, value: &Value, session_snapshot: &SessionSnapshot) -> Result<Option<String>> {
         if value.is_null() {
             return Ok(None);
         }
-        Runtime::for_output(facts, self).output(oid, value).map(Some)
+        Runtime::for_output(session_snapshot, self).output(oid, value).map(Some)
     }
 }

@@ -199,8 +199,8 @@ mod tests {
     use super::*;
 
     fn compared(oid: u32, texts: &[&str]) {
-        let facts = SessionSnapshot::default();
-        let value = |text: &&str| io::input(oid, -1, text, &facts).unwrap();
+        let session_snapshot = SessionSnapshot::default();
+        let value = |text: &&str| io::input(oid, -1, text, &session_snapshot).unwrap();
         let key = |value: &Value| {
             let mut out = Vec::new();
             write(oid, value, &mut out).unwrap();

@@ -219,8 +219,8 @@ impl<'a> ScanPlanner<'a> {
         predicate.is_none_or(|predicate| {
             let own =
                 self.conditions.iter().filter(|condition| !condition.is_volatile).map(|condition| condition.expr());
-            let facts = Vec::from_iter(own.chain(clauses.iter().map(|clause| clause.expr)));
-            implies(&facts, predicate, &|expr| self.reads_row(expr))
+            let premises = Vec::from_iter(own.chain(clauses.iter().map(|clause| clause.expr)));
+            implies(&premises, predicate, &|expr| self.reads_row(expr))
         })
     }
 

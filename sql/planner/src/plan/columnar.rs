@@ -92,7 +92,7 @@ pub struct ColumnarInput {
     /// Reads the tables at the statement's snapshot.
     pub reader: Reader,
     /// A snapshot of the session's settings, such as the time zone, which stable functions read.
-    pub facts: Arc<pg::SessionSnapshot>,
+    pub session_snapshot: Arc<pg::SessionSnapshot>,
     /// The memory pool and spill files that all statements share.
     pub space: SpillSpace,
     /// Whether a large scan should run at low priority, because other sessions are busy.

@@ -301,8 +301,10 @@ impl Input {
     /// evaluated without a session are skipped here, and checked when the row is inserted.
     fn null(&self, column: &CopyColumn) -> SqlResult<Datum> {
         let oid = column.column_type.pg_type.oid();
-        let check =
-            || pg::io::check_domain(oid, &pg::Value::Null, &values::facts(&self.settings, self.settings.now_us)).err();
+        let check = || {
+            pg::io::check_domain(oid, &pg::Value::Null, &values::session_snapshot(&self.settings, self.settings.now_us))
+                .err()
+        };
         match pg::types::is_domain(oid).then(check).flatten().map(SqlError::from) {
             Some(error) if error.sqlstate != SqlState::FEATURE_NOT_SUPPORTED => Err(error.with_place(format!(
                 "{}, column {}: null input",

@@ -55,7 +55,7 @@ impl Function {
             return Ok(Datum::Null);
         }
         let value = |at: usize| values::value(&arguments[at], self.takes[at]);
-        let facts = || values::facts(env.settings, env.now_us);
+        let facts = || values::session_snapshot(env.settings, env.now_us);
         let result = match arguments.len() {
             1 => self.builtin.call(&[value(0)?], facts),
             _ => self.builtin.call(&[value(0)?, value(1)?], facts),

@@ -153,9 +153,9 @@ fn object(catalog: &CatalogSnapshot, class: Class, argument: &Datum) -> SqlResul
         Class::Language => Securable::language(name).map(Some),
         Class::Function | Class::Type => {
             let alias = if class == Class::Type { pg::oid::REGTYPE } else { pg::oid::REGPROCEDURE };
-            let facts = pg::SessionSnapshot { schemas: catalog.schemas(), ..pg::SessionSnapshot::default() };
+            let session_snapshot = pg::SessionSnapshot { schemas: catalog.schemas(), ..pg::SessionSnapshot::default() };
             Ok(analyzer_catalog::of(name, catalog)?
-                .input(alias, name, &facts)?
+                .input(alias, name, &session_snapshot)?
                 .as_oid()
                 .and_then(|oid| catalog.securable(oid)))
         }

@@ -243,8 +243,8 @@ impl NameResolver<'_> {
             &format!("{text} {}", text.replace("._", ".").trim_start_matches('_')),
             self.0,
         )?;
-        let facts = pg::SessionSnapshot { schemas: self.0.schemas(), ..pg::SessionSnapshot::default() };
-        Ok(pg::io::named_among(text, &names, &facts).map_err(|error| error.with_position(None))?.0)
+        let session_snapshot = pg::SessionSnapshot { schemas: self.0.schemas(), ..pg::SessionSnapshot::default() };
+        Ok(pg::io::named_among(text, &names, &session_snapshot).map_err(|error| error.with_position(None))?.0)
     }
 
     fn data_types(&self, texts: &[String]) -> SqlResult<Vec<u32>> {

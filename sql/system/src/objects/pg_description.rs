@@ -11,12 +11,12 @@ use super::user_objects;
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_description");
-    for said in user_objects::descriptions(snapshot, None)? {
+    for description in user_objects::descriptions(snapshot, None)? {
         rows.push(&[
-            ("objoid", oid(said.subject.oid)),
-            ("classoid", oid(said.subject.class)),
-            ("objsubid", int4(said.subject.column as i32)),
-            ("description", text(said.text)),
+            ("objoid", oid(description.subject.oid)),
+            ("classoid", oid(description.subject.class)),
+            ("objsubid", int4(description.subject.column as i32)),
+            ("description", text(description.text)),
         ]);
     }
     rows.extend(user_objects::BUILTIN_DESCRIPTIONS.clone());

@@ -14,8 +14,10 @@ type Class = (&'static str, u32);
 /// Returns each comment as (system table, oid of the commented object, text).
 pub fn comments(snapshot: &CatalogSnapshot) -> impl Iterator<Item = (Class, u32, &str)> {
     let roles = snapshot.roles();
-    let of_databases =
-        roles.database_comments.iter().map(|(id, said)| (("pg_database", 1262), oids::database(*id), said.as_str()));
+    let of_databases = roles
+        .database_comments
+        .iter()
+        .map(|(id, comment)| (("pg_database", 1262), oids::database(*id), comment.as_str()));
     of_databases
         .chain(roles.all.iter().filter_map(|role| Some((("pg_authid", 1260), role.oid, role.comment.as_deref()?))))
 }

@@ -157,7 +157,7 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<V
     }
     let known =
         |oid, class, text: &str| Description { subject: Address { class, oid, column: 0 }, text: text.to_owned() };
-    if all.iter().all(|said| said.subject.oid != oids::PUBLIC_NAMESPACE) {
+    if all.iter().all(|description| description.subject.oid != oids::PUBLIC_NAMESPACE) {
         all.push(known(oids::PUBLIC_NAMESPACE, PG_NAMESPACE, PUBLIC_COMMENT));
     }
     let language = [(PLPGSQL_EXTENSION, PG_EXTENSION), (PLPGSQL_LANGUAGE, PG_LANGUAGE)];
@@ -171,7 +171,7 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<V
         let policies = snapshot.policies().map(|(_, policy)| policy);
         all.extend(policies.filter_map(|own| Some(known(oids::of(own.id), PG_POLICY, own.comment.as_ref()?))));
     }
-    all.retain(|said| !said.text.is_empty());
+    all.retain(|description| !description.text.is_empty());
     Ok(all)
 }
 

@@ -6,11 +6,11 @@ use catalog::{CatalogSnapshot, error::SqlResult, oids, system_table::SystemTable
 use pg::Value;
 use table::codec::table::value_of;
 
-/// Returns `pg_attribute` with `attmissingval` filled in, as a session with the settings `facts` shows it.
+/// Returns `pg_attribute` with `attmissingval` filled in, as a session with the settings `session_snapshot` shows it.
 pub(super) fn fill(
     mut pg_attribute: Arc<SystemTable>,
     snapshot: &CatalogSnapshot,
-    facts: &pg::SessionSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Arc<SystemTable>> {
     let [number, target] =
         ["attnum", "attmissingval"].map(|name| pg_attribute.place(name).expect("a column of pg_attribute"));
@@ -23,7 +23,7 @@ pub(super) fn fill(
                 continue;
             };
             let value = values::value(&value_of(stored, of)?, of)?;
-            found.push((at, pg::aggregate::value_list(of.pg_type.oid(), vec![value], facts)?));
+            found.push((at, pg::aggregate::value_list(of.pg_type.oid(), vec![value], session_snapshot)?));
         }
     }
     for (at, value) in found {

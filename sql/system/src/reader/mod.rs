@@ -48,7 +48,7 @@ pub fn reads_samples(scan: &SystemScan) -> bool {
 pub async fn of_scan(
     scan: &SystemScan,
     snapshot: &Arc<CatalogSnapshot>,
-    facts: &pg::SessionSnapshot,
+    session_snapshot: &pg::SessionSnapshot,
     sequences: &Sequences,
     txn: &kv::Txn,
 ) -> SqlResult<Arc<SystemTable>> {
@@ -69,13 +69,13 @@ pub async fn of_scan(
         return Ok(Arc::new(cluster::fetch(view, txn.client(), snapshot).await?));
     }
     if (schema, name) == (PG_CATALOG, "pg_stats") {
-        return statistics::pg_stats(snapshot, facts, txn.client()).await.map(Arc::new);
+        return statistics::pg_stats(snapshot, session_snapshot, txn.client()).await.map(Arc::new);
     }
     if (schema, name) == (PG_CATALOG, "pg_statistic") {
-        return statistics::pg_statistic(snapshot, facts, txn.client()).await.map(Arc::new);
+        return statistics::pg_statistic(snapshot, session_snapshot, txn.client()).await.map(Arc::new);
     }
     if schema == PG_CATALOG && statistics_objects::NAMES.contains(&name) {
-        return statistics_objects::rows(name, snapshot, facts, txn.client()).await.map(Arc::new);
+        return statistics_objects::rows(name, snapshot, session_snapshot, txn.client()).await.map(Arc::new);
     }
     let objects = || LargeObjects::new(txn.clone(), snapshot.searched().database);
     match (schema, name) {
@@ -91,7 +91,7 @@ pub async fn of_scan(
     let table = crate::table(snapshot, schema, name)?;
     let table = table.ok_or_else(|| SqlError::unsupported(format!("{schema}.{name}")))?;
     if name == "pg_attribute" && scan.columns.iter().any(|(_, column)| column == "attmissingval") {
-        return missing_values::fill(table, snapshot, facts);
+        return missing_values::fill(table, snapshot, session_snapshot);
     }
     if name == "pg_description" {
         return Ok(large_objects::with_comments(&table, &objects()).await?.map_or(table, Arc::new));

@@ -63,8 +63,8 @@ pub(super) struct ShownDistribution {
 }
 
 /// Decodes values of the type `of` from its binary format.
-fn decode(listed: &[Vec<u8>], of: u32, facts: &SessionSnapshot) -> pg::Result<Vec<Value>> {
-    listed.iter().map(|bytes| pg::io::receive(of, -1, bytes, facts)).collect()
+fn decode(listed: &[Vec<u8>], of: u32, session_snapshot: &SessionSnapshot) -> pg::Result<Vec<Value>> {
+    listed.iter().map(|bytes| pg::io::receive(of, -1, bytes, session_snapshot)).collect()
 }
 
 impl ShownDistribution {
@@ -74,15 +74,15 @@ impl ShownDistribution {
         rows: f64,
         of: (u32, u32),
         value: &dyn Fn(u32) -> Value,
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> SqlResult<Self> {
         let listed = |numbers: &[u32]| {
-            pg::aggregate::value_list(of.0, numbers.iter().map(|number| value(*number)).collect(), facts)
+            pg::aggregate::value_list(of.0, numbers.iter().map(|number| value(*number)).collect(), session_snapshot)
         };
         let floats = |numbers: &[f32]| list(numbers.iter().copied().map(Value::Float4));
         let elements = match (&distribution.elements, element_type(of.0)) {
             (Some(own), Some(element)) => [
-                pg::aggregate::value_list(element, decode(&own.values, element, facts)?, facts)?,
+                pg::aggregate::value_list(element, decode(&own.values, element, session_snapshot)?, session_snapshot)?,
                 floats(&own.frequencies),
                 floats(&own.count_histogram),
             ],
@@ -155,7 +155,7 @@ struct ColumnStatistics {
 
 impl ColumnStatistics {
     /// Returns `None` if the record's column or index no longer exists, or if its values no longer fit their type.
-    fn new(table: &Table, record: &ColumnRecord, facts: &SessionSnapshot) -> Option<Self> {
+    fn new(table: &Table, record: &ColumnRecord, session_snapshot: &SessionSnapshot) -> Option<Self> {
         let (relation, name, reads, collation) = if record.index == 0 {
             let (at, column) = table.visible().find(|(_, column)| column.id == record.number)?;
             ((oids::of(table.id), table.name.clone()), column.name.clone(), vec![at], table.collation_of(column))
@@ -166,31 +166,36 @@ impl ColumnStatistics {
             let collation = oids::collation_of(index.columns.get(at)?.column_type.pg_type);
             ((index.oid, index.name.to_string()), name, Vec::from_iter(table.visible().map(|(at, _)| at)), collation)
         };
-        let values = decode(&record.distribution.values, record.type_oid, facts).ok()?;
+        let values = decode(&record.distribution.values, record.type_oid, session_snapshot).ok()?;
         let value = |number: u32| values.get(number as usize).cloned().unwrap_or(Value::Null);
         let of = (record.type_oid, collation);
-        let distribution = ShownDistribution::new(&record.distribution, record.rows, of, &value, facts).ok()?;
+        let distribution =
+            ShownDistribution::new(&record.distribution, record.rows, of, &value, session_snapshot).ok()?;
         let column = (record.number as i16, name);
         Some(ColumnStatistics { relation, column, inherited: record.inherited, reads, distribution })
     }
 }
 
 /// Returns the statistics of the columns of a table and of its indexes' expressions.
-async fn of_table(table: &Table, facts: &SessionSnapshot, client: &kv::Client) -> SqlResult<Vec<ColumnStatistics>> {
+async fn of_table(
+    table: &Table,
+    session_snapshot: &SessionSnapshot,
+    client: &kv::Client,
+) -> SqlResult<Vec<ColumnStatistics>> {
     let records = statistics::column::read(client, table).await?;
-    Ok(records.iter().filter_map(|record| ColumnStatistics::new(table, record, facts)).collect())
+    Ok(records.iter().filter_map(|record| ColumnStatistics::new(table, record, session_snapshot)).collect())
 }
 
 /// Builds `pg_statistic`, which only superusers may read.
 pub async fn pg_statistic(
     snapshot: &CatalogSnapshot,
-    facts: &SessionSnapshot,
+    session_snapshot: &SessionSnapshot,
     client: &kv::Client,
 ) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_statistic");
     for table in Vec::from_iter(snapshot.tables()) {
         let row = |own: ColumnStatistics| own.distribution.catalog_row(own.relation.0, own.column.0, own.inherited);
-        rows.extend(of_table(table, facts, client).await?.into_iter().map(row).collect());
+        rows.extend(of_table(table, session_snapshot, client).await?.into_iter().map(row).collect());
     }
     Ok(rows)
 }
@@ -198,12 +203,12 @@ pub async fn pg_statistic(
 /// Builds `pg_stats`. It omits columns that the user may not read, and tables whose row security applies to the user.
 pub async fn pg_stats(
     snapshot: &CatalogSnapshot,
-    facts: &SessionSnapshot,
+    session_snapshot: &SessionSnapshot,
     client: &kv::Client,
 ) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_stats");
     for table in Vec::from_iter(snapshot.tables().filter(|table| !snapshot.has_row_security(table, snapshot.user()))) {
-        let mut columns = of_table(table, facts, client).await?;
+        let mut columns = of_table(table, session_snapshot, client).await?;
         columns.retain(|own| snapshot.check_columns(table, &own.reads, acl::SELECT).is_ok());
         let row = |own: ColumnStatistics| {
             let names = [table.schema.clone(), own.relation.1, own.column.1].map(Value::Text);

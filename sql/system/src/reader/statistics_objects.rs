@@ -30,14 +30,14 @@ struct ShownObject<'a> {
     statistics: ObjectStatistics,
     inherited: bool,
     /// The settings, such as the time zone, under which values are shown.
-    facts: &'a SessionSnapshot,
+    session_snapshot: &'a SessionSnapshot,
 }
 
 /// Builds the relation `name`, which is one of [`NAMES`].
 pub async fn rows(
     name: &str,
     snapshot: &CatalogSnapshot,
-    facts: &SessionSnapshot,
+    session_snapshot: &SessionSnapshot,
     client: &kv::Client,
 ) -> SqlResult<SystemTable> {
     let may_see = |table: &Table| {
@@ -56,15 +56,16 @@ pub async fn rows(
     let mut rows = SystemTable::of(PG_CATALOG, name);
     for ((object, table), record) in objects.into_iter().zip(records) {
         let Some(record) = record else { continue };
-        let said = analyzer_catalog::about(object.id, snapshot)?.statistics_definition(object.id, &path)?;
+        let stored_definition =
+            analyzer_catalog::about(object.id, snapshot)?.statistics_definition(object.id, &path)?;
         let Ok(definition) = Definition::compile(object, table, snapshot) else { continue };
         for inherited in [false, true] {
             let Some(statistics) = definition.decode(&record, inherited) else { continue };
-            let shown = ShownObject { object, table, definition: &definition, statistics, inherited, facts };
+            let shown = ShownObject { object, table, definition: &definition, statistics, inherited, session_snapshot };
             rows.extend(match name {
                 DATA => vec![shown.data_row()?],
-                "pg_stats_ext" => vec![shown.view_row(&said, snapshot)?],
-                _ => shown.expression_rows(&said, snapshot)?,
+                "pg_stats_ext" => vec![shown.view_row(&stored_definition, snapshot)?],
+                _ => shown.expression_rows(&stored_definition, snapshot)?,
             });
         }
     }
@@ -96,7 +97,7 @@ impl ShownObject<'_> {
     fn items(&self) -> SqlResult<Vec<McvItem>> {
         let item = |own: &Combination| -> SqlResult<McvItem> {
             let values = self.definition.keys.iter().zip(&own.values).enumerate().map(|(at, (key, number))| {
-                pg::io::output(key.gives().pg_type.oid(), self.statistics.value(at, *number), self.facts)
+                pg::io::output(key.gives().pg_type.oid(), self.statistics.value(at, *number), self.session_snapshot)
             });
             let values = values.collect::<pg::Result<Vec<_>>>()?;
             Ok(McvItem { values, frequency: own.frequency, base_frequency: own.base_frequency })
@@ -110,7 +111,7 @@ impl ShownObject<'_> {
         for (at, key) in self.definition.keys.iter().enumerate().skip(self.definition.columns.len()) {
             let (of, value) = (key.gives().pg_type, |number: u32| self.statistics.value(at, number).clone());
             let of = (of.oid(), oids::collation_of(of));
-            all.push(ShownDistribution::new(&data.keys[at], data.rows as f64, of, &value, self.facts)?);
+            all.push(ShownDistribution::new(&data.keys[at], data.rows as f64, of, &value, self.session_snapshot)?);
         }
         Ok(all)
     }
@@ -137,15 +138,17 @@ impl ShownObject<'_> {
         names.into_iter().chain([owner.map_or(Value::Null, Value::Text)]).collect()
     }
 
-    fn view_row(&self, said: &StatisticsDefinition, snapshot: &CatalogSnapshot) -> SqlResult<Vec<Value>> {
+    fn view_row(&self, definition: &StatisticsDefinition, snapshot: &CatalogSnapshot) -> SqlResult<Vec<Value>> {
         let (mut row, items) = (self.names(snapshot), self.items()?);
         let matrix = |cell: fn(&Option<String>) -> Option<Value>| {
             let dims = [items.len(), self.definition.keys.len()].map(|len| ArrayDim { len: len as i32, lower: 1 });
             let values = Vec::from_iter(items.iter().flat_map(|item| &item.values).map(cell));
             if values.is_empty() { Value::Null } else { Value::Array(Box::new(Array { dims: dims.into(), values })) }
         };
-        row.extend([&said.columns, &said.expressions].map(|texts| list(texts.iter().cloned().map(Value::Text))));
-        row.extend([list(said.kinds.iter().copied().map(Value::Char)), Value::Bool(self.inherited)]);
+        row.extend(
+            [&definition.columns, &definition.expressions].map(|texts| list(texts.iter().cloned().map(Value::Text))),
+        );
+        row.extend([list(definition.kinds.iter().copied().map(Value::Char)), Value::Bool(self.inherited)]);
         row.extend(self.counts_and_dependencies());
         row.extend([
             matrix(|value| value.clone().map(Value::Text)),
@@ -156,11 +159,11 @@ impl ShownObject<'_> {
         Ok(row)
     }
 
-    fn expression_rows(&self, said: &StatisticsDefinition, snapshot: &CatalogSnapshot) -> SqlResult<pg::Rows> {
+    fn expression_rows(&self, definition: &StatisticsDefinition, snapshot: &CatalogSnapshot) -> SqlResult<pg::Rows> {
         let row = |(text, distribution): (&String, ShownDistribution)| {
             let own = [Value::Text(text.clone()), Value::Bool(self.inherited)];
             Vec::from_iter(self.names(snapshot).into_iter().chain(own).chain(distribution.view_columns()))
         };
-        Ok(said.expressions.iter().zip(self.expressions()?).map(row).collect())
+        Ok(definition.expressions.iter().zip(self.expressions()?).map(row).collect())
     }
 }

@@ -13,18 +13,18 @@ use crate::{functions::FORMS, objects::user_objects};
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_attrdef");
     for table in snapshot.tables() {
-        let said = |column: &ColumnDescriptor| column.default.clone().or_else(|| column.generated.clone());
+        let default_of = |column: &ColumnDescriptor| column.default.clone().or_else(|| column.generated.clone());
         let shown = match table
             .visible()
             .filter(|(_, column)| column.sequence.is_none())
-            .filter_map(|(_, column)| said(column))
-            .all(|said| is_shown_so(&said) && table.family.callable.is_empty())
+            .filter_map(|(_, column)| default_of(column))
+            .all(|default_text| is_shown_so(&default_text) && table.family.callable.is_empty())
         {
             true => Vec::new(),
             false => shown_defaults(snapshot, table),
         };
         for (place, (_, column)) in (1..).zip(table.visible()) {
-            let Some(said) = said(column) else { continue };
+            let Some(default_text) = default_of(column) else { continue };
             let shown = shown.iter().find(|(known, _)| *known == place);
             let sequence = column.sequence.and_then(|id| snapshot.sequence(id));
             let default = match (sequence, shown) {
@@ -33,7 +33,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
                     format!("nextval('{schema}.{name}'::regclass)")
                 }
                 (_, Some((_, shown))) => format!("{}{FORMS}{}", shown.plain, shown.pretty),
-                _ => snapshot.without_aliases(&said),
+                _ => snapshot.without_aliases(&default_text),
             };
             rows.push(&[
                 ("oid", oid(oids::default(table, column.id))),
@@ -58,11 +58,11 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 
 /// Returns true if a default expression needs no deparsing, because PostgreSQL would show the same text. That is so for
 /// an integer, a boolean, and a call without arguments.
-fn is_shown_so(said: &str) -> bool {
+fn is_shown_so(stored_text: &str) -> bool {
     let is_word = |word: &str| word.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
-    said.bytes().all(|byte| byte.is_ascii_digit())
-        || said.strip_suffix("()").is_some_and(is_word)
-        || matches!(said, "true" | "false")
+    stored_text.bytes().all(|byte| byte.is_ascii_digit())
+        || stored_text.strip_suffix("()").is_some_and(is_word)
+        || matches!(stored_text, "true" | "false")
 }
 
 fn shown_defaults(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Vec<(i16, pg::ShownExpression)> {

@@ -67,7 +67,7 @@ fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &Table
         (AnnotationKind::Compression, "attcompression"),
         (AnnotationKind::Collation, "attcollation"),
     ] {
-        table.annotation(topic, column.id).into_iter().for_each(|said| rows.amend(&[(name, text(said))]));
+        table.annotation(topic, column.id).into_iter().for_each(|annotation| rows.amend(&[(name, text(annotation))]));
     }
 }
 

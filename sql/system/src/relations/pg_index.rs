@@ -61,8 +61,9 @@ fn collation(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Index<
         let sql = format!("SELECT ({expr}) FROM {}.{}", pg::quoted(&table.schema), pg::quoted(&table.name));
         let mut names = Arc::unwrap_or_clone(catalog::analyzer_catalog::of_table(table, snapshot).ok()?);
         names.add_aliases(&sql).ok()?;
-        let (parsed, facts) = (pg::parse(&sql).ok()?.pop()?, pg::SessionSnapshot::without_path().with_markers(&sql));
-        pg::Statement::new(&parsed, Arc::new(names), &[], false, &facts).ok()?.collation(0)
+        let (parsed, session_snapshot) =
+            (pg::parse(&sql).ok()?.pop()?, pg::SessionSnapshot::without_path().with_markers(&sql));
+        pg::Statement::new(&parsed, Arc::new(names), &[], false, &session_snapshot).ok()?.collation(0)
     };
     match oids::collation_of(key.column_type.pg_type) {
         0 => 0,
@@ -73,11 +74,12 @@ fn collation(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Index<
 fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Index<'_>) {
     let keys = || index.columns.iter().filter_map(|column| Some((column.column_type.pg_type, column.key.as_ref()?)));
     let shown = index.on_expressions.map(|on_expressions| indexes::shown(snapshot, table, on_expressions));
-    let said = |shown: Option<&ShownExpression>| {
+    let expression_datum = |shown: Option<&ShownExpression>| {
         shown.map_or(Datum::Null, |shown| text(format!("{}{FORMS}{}", shown.plain, shown.pretty)))
     };
     let id = table.index_id(index.name).unwrap_or_default();
-    let is_chosen = |topic| truth(table.annotation(topic, WHOLE).is_some_and(|said| said.parse() == Ok(index.oid)));
+    let is_chosen =
+        |topic| truth(table.annotation(topic, WHOLE).is_some_and(|annotation| annotation.parse() == Ok(index.oid)));
     rows.push(&[
         ("indexrelid", oid(index.oid)),
         ("indrelid", oid(oids::of(table.id))),
@@ -98,7 +100,7 @@ fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescrip
         ("indcollation", vector((0..keys().count()).map(|at| collation(snapshot, table, index, at)))),
         ("indclass", vector(keys().map(|(pg_type, key)| opclasses::of_key(snapshot, index, pg_type, key)))),
         ("indoption", vector(keys().map(|(_, key)| u32::from(key.descending) + 2 * u32::from(key.nulls_first)))),
-        ("indexprs", said(shown.as_ref().and_then(|shown| shown.expressions.as_ref()))),
-        ("indpred", said(shown.as_ref().and_then(|shown| shown.predicate.as_ref()))),
+        ("indexprs", expression_datum(shown.as_ref().and_then(|shown| shown.expressions.as_ref()))),
+        ("indpred", expression_datum(shown.as_ref().and_then(|shown| shown.predicate.as_ref()))),
     ]);
 }

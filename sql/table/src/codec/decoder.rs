@@ -237,15 +237,15 @@ mod tests {
             ("{\"a\": 1.0}", plain(pg::oid::JSONB)),
             ("{1,NULL}", PgType::Int4Array.plain()),
         ] {
-            let (oid, facts) = (of.pg_type.oid(), Default::default());
-            let datum = values::datum(pg::io::input(oid, of.type_mod, text, &facts).unwrap(), of).unwrap();
+            let (oid, session_snapshot) = (of.pg_type.oid(), Default::default());
+            let datum = values::datum(pg::io::input(oid, of.type_mod, text, &session_snapshot).unwrap(), of).unwrap();
             let columns = (1..=4).map(|id| ColumnDescriptor::new(id, format!("c{id}"), of)).collect();
             let table = TableDescriptor::new(100, "t", columns, vec![1, 0]);
             let (codec, row) = (TableCodec::new(&table), [datum.clone(), datum.clone(), Datum::Null, datum]);
             let mut out = vec![Value::Text("before".into()); 4];
             let decoder = RowDecoder::new(&table, [(3, 0), (0, 1), (3, 2), (2, 3)]);
             decoder.decode(&codec.key(&row).unwrap(), &codec.value(&row).unwrap(), &mut out).unwrap();
-            let shown = Vec::from_iter(out.iter().map(|value| pg::io::output(oid, value, &facts).unwrap()));
+            let shown = Vec::from_iter(out.iter().map(|value| pg::io::output(oid, value, &session_snapshot).unwrap()));
             assert_eq!(shown, [Some(text.into()), Some(text.into()), Some(text.into()), None]);
         }
     }

@@ -114,18 +114,18 @@ pub struct ObjectStatistics {
 impl Definition {
     /// Compiles the keys of a statistics object on `table`. This replaces the thread's current catalog of types.
     pub fn compile(object: &Object, table: &TableDescriptor, catalog: &CatalogSnapshot) -> SqlResult<Self> {
-        let said = analyzer_catalog::about(object.id, catalog)?.statistics_definition(object.id, &[])?;
+        let definition = analyzer_catalog::about(object.id, catalog)?.statistics_definition(object.id, &[])?;
         let mut table = table.clone();
         table.family.callable = ReferencedRoutines::of_object(object, catalog);
-        let texts = said.columns.iter().map(|name| quoted(name)).chain(said.expressions.iter().cloned());
+        let texts = definition.columns.iter().map(|name| quoted(name)).chain(definition.expressions.iter().cloned());
         let keys = texts.map(|text| Expression::computed(&text, &table)).collect::<SqlResult<Vec<_>>>()?;
-        let columns = said.columns.iter().map(|name| table.place_of(name)).collect::<SqlResult<Vec<_>>>()?;
+        let columns = definition.columns.iter().map(|name| table.place_of(name)).collect::<SqlResult<Vec<_>>>()?;
         let read = keys.iter().flat_map(|key| key.columns()).map(|at| table.columns[at].column_type);
         let types = read.flat_map(|of| [i64::from(of.pg_type.oid()), i64::from(of.type_mod)]).collect();
-        let has = |kind: u8| said.kinds.contains(&kind);
+        let has = |kind: u8| definition.kinds.contains(&kind);
         let kinds = StatisticsKinds { distinct: has(b'd'), dependencies: has(b'f'), common: has(b'm') };
         let of_columns = columns.iter().filter_map(|at| column_target(&table, &table.columns[*at])).max();
-        let target = said.target.and_then(|target| u32::try_from(target).ok()).or(of_columns);
+        let target = definition.target.and_then(|target| u32::try_from(target).ok()).or(of_columns);
         Ok(Definition { keys, columns, kinds, target, types })
     }
 

@@ -42,11 +42,11 @@ impl RegionChanger {
                 continue;
             }
             let (led, id) = (&led[rng.random_range(0..led.len())], rng.random());
-            let said = self.verify_one(led, id).await;
-            if said.len() > 1 {
-                self.world.count("replicas compared", said.len() as u64);
+            let hashes = self.verify_one(led, id).await;
+            if hashes.len() > 1 {
+                self.world.count("replicas compared", hashes.len() as u64);
             }
-            if let Some(reason) = compare(&said) {
+            if let Some(reason) = compare(&hashes) {
                 self.world.fail(reason);
             }
         }
@@ -58,9 +58,9 @@ impl RegionChanger {
         for (n, led) in self.led().iter().enumerate() {
             // Derive the ids of the consistency checks from the time, so that they differ from those of the previous
             // call.
-            let said = self.verify_one(led, self.world.now().as_micros() as u64 + n as u64).await;
-            comparison.compared += usize::from(said.len() == led.region.peers.len());
-            comparison.found.extend(compare(&said));
+            let hashes = self.verify_one(led, self.world.now().as_micros() as u64 + n as u64).await;
+            comparison.compared += usize::from(hashes.len() == led.region.peers.len());
+            comparison.found.extend(compare(&hashes));
         }
         comparison
     }
@@ -73,12 +73,12 @@ impl RegionChanger {
         // their data.
         let _ = select(pin!(marking), pin!(self.world.sleep(Owner::Harness, PATIENCE))).await;
         let end = self.world.now() + LOOK_FOR;
-        let mut said = BTreeMap::new();
+        let mut hashes = BTreeMap::new();
         loop {
             let up = (0..self.stores.nodes()).filter_map(|node| self.stores.store(node));
-            said.extend(up.filter_map(|store| Some((store.store(), store.verified(led.region.id, id)?))));
-            if said.len() >= led.region.peers.len() || self.world.now() >= end {
-                return said;
+            hashes.extend(up.filter_map(|store| Some((store.store(), store.verified(led.region.id, id)?))));
+            if hashes.len() >= led.region.peers.len() || self.world.now() >= end {
+                return hashes;
             }
             self.world.sleep(Owner::Harness, LOOK_AGAIN).await;
         }
@@ -86,9 +86,9 @@ impl RegionChanger {
 }
 
 /// Describes the first difference between the replicas' results, if there is one.
-fn compare(said: &BTreeMap<StoreId, HashedReplica>) -> Option<String> {
-    let (first_store, first) = said.first_key_value()?;
-    for (store, other) in said {
+fn compare(hashes: &BTreeMap<StoreId, HashedReplica>) -> Option<String> {
+    let (first_store, first) = hashes.first_key_value()?;
+    for (store, other) in hashes {
         let id = first.region.id;
         if other.index != first.index || other.region != first.region {
             let (a, b) = ((first.index, &first.region), (other.index, &other.region));

@@ -5,7 +5,7 @@
 
 use super::{
     compare::{Comparison, Symptom, Verdict},
-    fact::Fact,
+    effect::Effect,
     step::Step,
 };
 
@@ -18,13 +18,13 @@ pub fn cause(comparison: &Comparison) -> Option<usize> {
         Verdict::Different(Symptom::Internal | Symptom::Corruption, _) => return None,
         Verdict::Different(Symptom::Outcome(_, ours), _) if ours == "0A000" => return None,
         // A trigger's analysed statement has rejected a field of NEW, because the column's type was altered.
-        Verdict::Different(Symptom::Outcome(theirs, _), _) if theirs == "42804" => Fact::Rewrites,
-        _ => Fact::ChangesResolution,
+        Verdict::Different(Symptom::Outcome(theirs, _), _) if theirs == "42804" => Effect::Rewrites,
+        _ => Effect::ChangesResolution,
     };
     let steps = &comparison.flaredb.steps;
     (0..steps.len()).rev().find(|&position| {
         let runs = |at: usize| steps[at].session == steps[position].session && runs_plpgsql(steps, at);
-        let changed = steps[..position].iter().rposition(|step| step.tree.facts().contains(&&change));
+        let changed = steps[..position].iter().rposition(|step| step.tree.effects().contains(&&change));
         runs(position) && changed.is_some_and(|changed| (0..changed).any(runs))
     })
 }
@@ -32,31 +32,31 @@ pub fn cause(comparison: &Comparison) -> Option<usize> {
 /// Returns whether a step runs PL/pgSQL: through the objects that it uses, or the triggers, defaults, policies and
 /// rules of the tables that it writes.
 fn runs_plpgsql(steps: &[Step], at: usize) -> bool {
-    let own = expand(steps, steps[at].tree.facts());
-    let is_attached = |fact: &&Fact| match fact {
-        Fact::Writes(table) => {
-            expand(steps, facts_of_steps_with(steps, &Fact::AttachesTo(*table))).contains(&&Fact::PlPgSql)
+    let own = expand(steps, steps[at].tree.effects());
+    let is_attached = |effect: &&Effect| match effect {
+        Effect::Writes(table) => {
+            expand(steps, effects_of_steps_with(steps, &Effect::AttachesTo(*table))).contains(&&Effect::PlPgSql)
         }
         _ => false,
     };
-    !steps[at].is_definition() && (own.contains(&&Fact::PlPgSql) || own.iter().any(is_attached))
+    !steps[at].is_definition() && (own.contains(&&Effect::PlPgSql) || own.iter().any(is_attached))
 }
 
-fn facts_of_steps_with<'a>(steps: &'a [Step], fact: &Fact) -> Vec<&'a Fact> {
-    steps.iter().map(|step| step.tree.facts()).filter(|facts| facts.contains(&fact)).flatten().collect()
+fn effects_of_steps_with<'a>(steps: &'a [Step], effect: &Effect) -> Vec<&'a Effect> {
+    steps.iter().map(|step| step.tree.effects()).filter(|effects| effects.contains(&effect)).flatten().collect()
 }
 
-/// Completes a list of a statement's effects (`facts`). For each function, view or prepared statement that is used,
+/// Completes a list of a statement's effects (`effects`). For each function, view or prepared statement that is used,
 /// adds the effects of its body, recursively.
-fn expand<'a>(steps: &'a [Step], mut facts: Vec<&'a Fact>) -> Vec<&'a Fact> {
+fn expand<'a>(steps: &'a [Step], mut effects: Vec<&'a Effect>) -> Vec<&'a Effect> {
     let mut next = 0;
-    while let Some(&fact) = facts.get(next) {
-        if let Fact::Uses(name) = fact
-            && !facts[..next].contains(&fact)
+    while let Some(&effect) = effects.get(next) {
+        if let Effect::Uses(name) = effect
+            && !effects[..next].contains(&effect)
         {
-            facts.extend(facts_of_steps_with(steps, &Fact::Defines(name.clone())));
+            effects.extend(effects_of_steps_with(steps, &Effect::Defines(name.clone())));
         }
         next += 1;
     }
-    facts
+    effects
 }

@@ -3,7 +3,7 @@
 use std::fmt::{self, Write};
 
 use super::{
-    Fact,
+    Effect,
     refusal::missing_feature,
     server::{Event, INSPECTOR, Trace},
     step::{Action, Isolation, block_of},
@@ -170,7 +170,7 @@ impl Comparison {
         if outcomes[0] == "40P01" {
             return Some("the victim of a deadlock");
         }
-        let skips = steps[step].tree.facts().iter().any(|fact| matches!(fact, Fact::SkipsLocked(_)));
+        let skips = steps[step].tree.effects().iter().any(|effect| matches!(effect, Effect::SkipsLocked(_)));
         let meets_lock = skips || outcomes.iter().any(|outcome| LOCK_CONFLICTS.contains(outcome));
         if meets_lock && self.waiters(at).iter().any(|waiter| *waiter != step) {
             return Some("the locks that a waiting statement holds already");
@@ -184,12 +184,13 @@ impl Comparison {
         if matches!(outcomes[0], WAIT | "55P03") && self.is_reader_beside_reindex(step) {
             return Some("the locks of indexes, by which PostgreSQL's REINDEX and readers wait for each other");
         }
-        let has_release = || steps[..step].iter().any(|other| other.tree.facts().contains(&&Fact::ReleasesSavepoint));
+        let has_release =
+            || steps[..step].iter().any(|other| other.tree.effects().contains(&&Effect::ReleasesSavepoint));
         let has_same_answer = self.postgres.answer(step) == self.flaredb.answer(step);
         if outcomes[0] == WAIT && self.waiters(at).contains(&step) && has_same_answer && has_release() {
             return Some("how long PostgreSQL waits for a row lock of a released savepoint");
         }
-        let is_definition = steps[step].tree.facts().iter().any(|fact| matches!(fact, Fact::Defines(_)));
+        let is_definition = steps[step].tree.effects().iter().any(|effect| matches!(effect, Effect::Defines(_)));
         let fails_next = match outcomes {
             [SUCCESS, state] => self.postgres.error(step + 1) == Some(state),
             [state, SUCCESS] => self.flaredb.error(step + 1) == Some(state),
@@ -201,31 +202,33 @@ impl Comparison {
     /// Returns whether a step's statement names one partition while another session's open transaction has detached a
     /// different partition.
     fn names_sibling_of_detached(&self, step: usize) -> bool {
-        let (own, others) = (self.flaredb.steps[step].tree.facts(), self.facts_of_open_blocks(step));
-        own.contains(&&Fact::NamesPartition)
+        let (own, others) = (self.flaredb.steps[step].tree.effects(), self.effects_of_open_blocks(step));
+        own.contains(&&Effect::NamesPartition)
             && others
                 .iter()
-                .any(|fact| matches!(fact, Fact::Detaches(name) if !own.contains(&&Fact::Uses(name.clone()))))
+                .any(|effect| matches!(effect, Effect::Detaches(name) if !own.contains(&&Effect::Uses(name.clone()))))
     }
 
     /// Returns whether one session runs REINDEX on a table that a concurrent session does not write. One of the two is
     /// the statement at `step`, and the other is any open transaction of another session.
     fn is_reader_beside_reindex(&self, step: usize) -> bool {
-        let (own, others) = (self.flaredb.steps[step].tree.facts(), self.facts_of_open_blocks(step));
+        let (own, others) = (self.flaredb.steps[step].tree.effects(), self.effects_of_open_blocks(step));
         [(&own, &others), (&others, &own)].into_iter().any(|(rebuilder, reader)| {
-            rebuilder.iter().any(|fact| matches!(fact, Fact::Reindexes(id) if !reader.contains(&&Fact::Writes(*id))))
+            rebuilder
+                .iter()
+                .any(|effect| matches!(effect, Effect::Reindexes(id) if !reader.contains(&&Effect::Writes(*id))))
         })
     }
 
     /// Returns what the other sessions' open transactions have done before `step`, such as which tables they wrote.
-    fn facts_of_open_blocks(&self, step: usize) -> Vec<&Fact> {
+    fn effects_of_open_blocks(&self, step: usize) -> Vec<&Effect> {
         let steps = &self.flaredb.steps;
         let is_open = |at: &usize| {
             let session = steps[*at].session;
             let has_ended = steps[*at..step].iter().any(|later| later.session == session && later.ends_block());
             session != steps[step].session && block_of(steps, *at).is_some() && !has_ended
         };
-        (0..step).filter(is_open).flat_map(|at| steps[at].tree.facts()).collect()
+        (0..step).filter(is_open).flat_map(|at| steps[at].tree.effects()).collect()
     }
 
     /// Detects a serialization failure (40001) that is allowed but not required: the transaction is SERIALIZABLE, and

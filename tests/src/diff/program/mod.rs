@@ -21,7 +21,7 @@
 
 mod cached_plans;
 mod compare;
-mod fact;
+mod effect;
 mod generate;
 mod refusal;
 mod run;
@@ -31,5 +31,5 @@ mod shrink;
 mod step;
 mod tester;
 
-pub(super) use fact::Fact;
+pub(super) use effect::Effect;
 pub use run::{Options, Summary, compare_programs, replay_programs, script};

@@ -7,7 +7,7 @@ use futures::future::try_join_all;
 use parking_lot::Mutex;
 
 use super::{
-    Fact, cached_plans,
+    Effect, cached_plans,
     compare::{Comparison, Verdict, common_prefix},
     generate::generate,
     refusal::missing_feature,
@@ -200,7 +200,7 @@ impl Run<'_> {
         // The program calls a counter function (1, 2, 3, …), so the order in which rows are visited decides which row
         // gets which number. Not every order can be tried on PostgreSQL, so accept answers that are permutations of
         // each other.
-        if let Some(at) = program.iter().rposition(|step| step.tree.facts().contains(&&Fact::DrawsNumber))
+        if let Some(at) = program.iter().rposition(|step| step.tree.effects().contains(&&Effect::DrawsNumber))
             && comparison.differs_by_permutation()
             && tester.depends_on_order(&program, &comparison).await?
         {

@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use super::{
-    Fact, cached_plans,
+    Effect, cached_plans,
     compare::{Comparison, Symptom, Verdict},
     server::Trace,
     step::{Action, Step},
@@ -52,7 +52,7 @@ impl<'a> Shrinker<'a> {
         self.remove(|at| at != last && trace.error(at).is_some()).await?;
         let accesses_rows = |step: &Step| {
             !step.is_definition()
-                && step.tree.facts().iter().any(|fact| matches!(fact, Fact::Reads(_) | Fact::Writes(..)))
+                && step.tree.effects().iter().any(|effect| matches!(effect, Effect::Reads(_) | Effect::Writes(..)))
         };
         let is_bystander =
             |(step, origin): (&Step, &usize)| accesses_rows(step) && *origin != last && !suspects.contains(origin);
@@ -111,17 +111,17 @@ impl<'a> Shrinker<'a> {
         Ok(is_smaller)
     }
 
-    /// Tries to simplify each statement, and returns whether any got smaller. With `removes_facts`, it tries only
+    /// Tries to simplify each statement, and returns whether any got smaller. With `removes_effects`, it tries only
     /// simplifications that remove an effect, such as a write to a table. Otherwise it tries only those that keep all
     /// effects.
-    async fn cut_statements(&mut self, removes_facts: bool) -> Result<bool> {
+    async fn cut_statements(&mut self, removes_effects: bool) -> Result<bool> {
         let mut progress = false;
         for at in (0..self.program.len()).rev() {
             let mut next = 0;
             while let Some(cut) = self.program[at].tree.cuts().get(next) {
                 let tree = &self.program[at].tree;
                 let smaller = tree.cut(cut);
-                let is_wanted = (smaller.facts().len() < tree.facts().len()) == removes_facts;
+                let is_wanted = (smaller.effects().len() < tree.effects().len()) == removes_effects;
                 // Apply the cut to all steps with the same SQL text, so that they still share one prepared statement.
                 let mut candidate = self.program.clone();
                 for step in candidate.iter_mut().filter(|step| step.tree.sql(0) == tree.sql(0)) {

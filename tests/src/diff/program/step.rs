@@ -11,7 +11,7 @@ use std::fmt;
 
 use anyhow::{Context as _, Result};
 
-use super::Fact;
+use super::Effect;
 use crate::diff::tree::Tree;
 
 /// The isolation level with which a program's transaction begins.
@@ -80,7 +80,7 @@ impl Step {
 
     /// Returns whether the step defines an object, such as a function or trigger, whose statements run only later.
     pub fn is_definition(&self) -> bool {
-        self.tree.facts().iter().any(|fact| matches!(fact, Fact::Defines(_) | Fact::AttachesTo(_)))
+        self.tree.effects().iter().any(|effect| matches!(effect, Effect::Defines(_) | Effect::AttachesTo(_)))
     }
 
     fn parse(line: &str) -> Result<Step> {

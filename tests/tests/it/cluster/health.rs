@@ -14,8 +14,8 @@ const NOTICED_WITHIN: Duration = Duration::from_secs(8);
 
 async fn until_readyz_says(node: &Node, wanted: &str, limit: Duration) {
     wait::until(wanted, limit, || async {
-        let said = node.get("http", "/readyz", &[]).unwrap_or_else(|error| error.to_string());
-        ensure!(said.contains(wanted), "{said}");
+        let body = node.get("http", "/readyz", &[]).unwrap_or_else(|error| error.to_string());
+        ensure!(body.contains(wanted), "{body}");
         Ok(())
     })
     .await;

@@ -120,9 +120,9 @@ async fn founders_with_unequal_lists_say_so() {
     })
     .await;
     assert!(status.code().is_some_and(|code| code != 0), "{status}");
-    let mut said = String::new();
-    second.0.stderr.take().expect("piped").read_to_string(&mut said).expect("UTF-8");
-    assert!(said.contains("--join lists differ") && said.contains("[127.0.0.1:1,"), "{said}");
+    let mut message = String::new();
+    second.0.stderr.take().expect("piped").read_to_string(&mut message).expect("UTF-8");
+    assert!(message.contains("--join lists differ") && message.contains("[127.0.0.1:1,"), "{message}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -109,8 +109,8 @@ impl Writer {
 }
 
 fn refused(node: &Node, args: &[&str], reason: &str) {
-    let said = format!("{:#}", node.ctl(args).expect_err("refused"));
-    assert!(said.contains(reason), "{args:?}: {said}");
+    let message = format!("{:#}", node.ctl(args).expect_err("refused"));
+    assert!(message.contains(reason), "{args:?}: {message}");
 }
 
 pub(crate) async fn fill(node: &Node, rows: usize) {

@@ -14,7 +14,7 @@ fn psql(node: &Node, arguments: &[&str]) -> Output {
         .expect("psql is installed (apt-get install postgresql-client)")
 }
 
-fn said(output: Output) -> String {
+fn stdout_of(output: Output) -> String {
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "psql failed:\n{out}{err}");
     out.into_owned()
@@ -30,16 +30,16 @@ async fn a_person_in_psql() {
         UPDATE people SET name = 'Nobody' WHERE name IS NULL;
         SELECT count(*), max(name) FROM people;
         DELETE FROM people WHERE id = 3;";
-    let out = said(psql(node, &["-A", "-c", script]));
+    let out = stdout_of(psql(node, &["-A", "-c", script]));
     let expected = "CREATE TABLE\nINSERT 0 3\nid|name|born\n1|Ada|1815-12-10\n2|Grace|1906-12-09\n3||\n(3 rows)\n\
                     UPDATE 1\ncount|max\n3|Nobody\n(1 row)\nDELETE 1\n";
     assert_eq!(out, expected);
-    assert!(said(psql(node, &["-c", r"\dt"])).contains("people"));
-    assert!(said(psql(node, &["-c", r"\l"])).contains("postgres"));
+    assert!(stdout_of(psql(node, &["-c", r"\dt"])).contains("people"));
+    assert!(stdout_of(psql(node, &["-c", r"\l"])).contains("postgres"));
     psqls_questions(node);
-    let copied = said(psql(node, &["-c", r"\copy people TO STDOUT"]));
+    let copied = stdout_of(psql(node, &["-c", r"\copy people TO STDOUT"]));
     assert_eq!(copied, "1\tAda\t1815-12-10\n2\tGrace\t1906-12-09\n");
-    let explained = said(psql(&cluster.nodes()[2], &["-c", "EXPLAIN SELECT * FROM people WHERE id = 1"]));
+    let explained = stdout_of(psql(&cluster.nodes()[2], &["-c", "EXPLAIN SELECT * FROM people WHERE id = 1"]));
     assert!(explained.to_lowercase().contains("region"), "{explained}");
     let failed = psql(node, &["-v", "VERBOSITY=verbose", "-c", "SELECT nothing FROM people"]);
     let error = String::from_utf8_lossy(&failed.stderr).into_owned();
@@ -52,10 +52,10 @@ async fn a_person_in_psql() {
 /// Checks psql's backslash commands, which query the system catalogs.
 fn psqls_questions(node: &Node) {
     for command in [r"\d", r"\dt", r"\dt+", r"\l", r"\l+", r"\dn", r"\dn+", r"\du", r"\di+", r"\dx", r"\dp", r"\db+"] {
-        said(psql(node, &["-c", command]));
+        stdout_of(psql(node, &["-c", command]));
     }
     for command in [r"\d people", r"\d+ people"] {
-        let table = said(psql(node, &["-c", command]));
+        let table = stdout_of(psql(node, &["-c", command]));
         for part in
             ["Table \"public.people\"", "id     | integer", "not null", "born   | date", "\"people_pkey\" PRIMARY KEY"]
         {
@@ -63,15 +63,15 @@ fn psqls_questions(node: &Node) {
         }
     }
     foreign_keys(node);
-    let index = said(psql(node, &["-c", r"\d people_pkey"]));
+    let index = stdout_of(psql(node, &["-c", r"\d people_pkey"]));
     assert!(index.contains("primary key, btree, for table \"public.people\""), "{index}");
 }
 
 fn foreign_keys(node: &Node) {
     let script = "CREATE TABLE pets (id int PRIMARY KEY, owner int REFERENCES people ON DELETE CASCADE,
         vet int CONSTRAINT vet REFERENCES people DEFERRABLE INITIALLY DEFERRED)";
-    said(psql(node, &["-c", script]));
-    let (child, parent) = (said(psql(node, &["-c", r"\d pets"])), said(psql(node, &["-c", r"\d people"])));
+    stdout_of(psql(node, &["-c", script]));
+    let (child, parent) = (stdout_of(psql(node, &["-c", r"\d pets"])), stdout_of(psql(node, &["-c", r"\d people"])));
     for part in [
         "Foreign-key constraints:",
         "\"pets_owner_fkey\" FOREIGN KEY (owner) REFERENCES people(id) ON DELETE CASCADE",
@@ -82,7 +82,7 @@ fn foreign_keys(node: &Node) {
     for part in ["Referenced by:", "TABLE \"pets\" CONSTRAINT \"vet\" FOREIGN KEY (vet) REFERENCES people(id)"] {
         assert!(parent.contains(part), "{part}:\n{parent}");
     }
-    said(psql(node, &["-c", "DROP TABLE pets"]));
+    stdout_of(psql(node, &["-c", "DROP TABLE pets"]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

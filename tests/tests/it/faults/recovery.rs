@@ -17,8 +17,8 @@ use crate::{
 const ALONE_LIMIT: Duration = Duration::from_secs(60);
 
 fn refused(node: &Node, args: &[&str], reason: &str) {
-    let said = format!("{:#}", node.ctl(args).expect_err("refused"));
-    assert!(said.contains(reason), "{args:?}: {said}");
+    let message = format!("{:#}", node.ctl(args).expect_err("refused"));
+    assert!(message.contains(reason), "{args:?}: {message}");
 }
 
 fn text(path: &Path) -> &str {
@@ -40,9 +40,9 @@ fn recover(cluster: &mut Cluster, lost: &str, one_of_them: &str) {
     node.ctl(&take).expect("a stopped store is surveyed");
 
     let make = |lost| node.ctl(&["unsafe-recover", "plan", "--lost", lost, "--out", plan, survey]);
-    let said = |lost| format!("{:#}", make(lost).expect_err("refused"));
-    assert!(said(one_of_them).contains("neither surveyed nor named lost"));
-    assert!(said("77").contains("no surveyed store has heard of store 77"));
+    let refusal_message = |lost| format!("{:#}", make(lost).expect_err("refused"));
+    assert!(refusal_message(one_of_them).contains("neither surveyed nor named lost"));
+    assert!(refusal_message("77").contains("no surveyed store has heard of store 77"));
     refused(node, &["unsafe-recover", "plan", "--lost", lost, "--out", plan, plan], "can't be read");
     let regions = make(lost).expect("a plan");
     assert!(regions.as_array().is_some_and(|l| l.len() >= 4), "{regions}");

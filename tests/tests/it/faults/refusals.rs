@@ -26,10 +26,10 @@ fn refused(data_dir: &Path, listen: &str, join: &str, more: &[&str]) -> String {
         .args(more)
         .output()
         .expect("flaredb starts");
-    let said = String::from_utf8_lossy(&stderr).into_owned();
-    assert!(status.code().is_some_and(|code| code != 0), "{status}: {said}");
-    assert!(!said.contains("panicked"), "{said}");
-    said.lines().last().unwrap_or_default().to_owned()
+    let message = String::from_utf8_lossy(&stderr).into_owned();
+    assert!(status.code().is_some_and(|code| code != 0), "{status}: {message}");
+    assert!(!message.contains("panicked"), "{message}");
+    message.lines().last().unwrap_or_default().to_owned()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,8 +37,8 @@ async fn a_second_process_on_the_same_directory() {
     let cluster = Cluster::start_ready(1).await;
     let node = &cluster.nodes()[0];
     let other = Port::reserve();
-    let said = refused(node.data_dir(), &other.address(), &other.address(), &[]);
-    assert!(said.contains("in use") && said.contains(&node.pid().unwrap().to_string()), "{said}");
+    let message = refused(node.data_dir(), &other.address(), &other.address(), &[]);
+    assert!(message.contains("in use") && message.contains(&node.pid().unwrap().to_string()), "{message}");
     node.connect().await.expect("the first goes on");
 }
 
@@ -48,8 +48,8 @@ async fn a_directory_of_another_cluster() {
     strangers.kill(0);
     let cluster = Cluster::start_ready(1).await;
     let stranger = &strangers.nodes()[0];
-    let said = refused(stranger.data_dir(), &stranger.address(), &cluster.nodes()[0].address(), &[]);
-    assert!(said.contains("cluster"), "{said}");
+    let message = refused(stranger.data_dir(), &stranger.address(), &cluster.nodes()[0].address(), &[]);
+    assert!(message.contains("cluster"), "{message}");
     cluster.nodes()[0].connect().await.expect("the cluster goes on");
 }
 
@@ -57,16 +57,16 @@ async fn a_directory_of_another_cluster() {
 fn a_directory_that_cannot_be_written() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     let port = Port::reserve();
-    let said = refused(&file.path().join("in-the-way"), &port.address(), &port.address(), &[]);
-    assert!(said.contains("in-the-way"), "{said}");
+    let message = refused(&file.path().join("in-the-way"), &port.address(), &port.address(), &[]);
+    assert!(message.contains("in-the-way"), "{message}");
 }
 
 #[test]
 fn a_port_in_use() {
     let (dir, port) = (tempfile::tempdir().expect("a folder"), Port::reserve());
     let _taken = TcpListener::bind(port.address()).expect("free until now");
-    let said = refused(dir.path(), &port.address(), &port.address(), &[]);
-    assert!(said.contains("--listen") && said.contains(&port.address()), "{said}");
+    let message = refused(dir.path(), &port.address(), &port.address(), &[]);
+    assert!(message.contains("--listen") && message.contains(&port.address()), "{message}");
 }
 
 #[test]
@@ -80,11 +80,11 @@ fn settings_that_make_no_sense() {
         (&["--certs-dir", "certs"], "certs/node.crt"),
         (&["--advertise", "nonsense"], "--advertise"),
     ] {
-        let said = refused(&dir.path().join("data"), &port.address(), &port.address(), more);
-        assert!(said.contains(expected) || expected == "data-dri", "{said}");
+        let message = refused(&dir.path().join("data"), &port.address(), &port.address(), more);
+        assert!(message.contains(expected) || expected == "data-dri", "{message}");
     }
-    let said = refused(&dir.path().join("data"), "0.0.0.0:1", &port.address(), &[]);
-    assert!(said.contains("--insecure"), "{said}");
+    let message = refused(&dir.path().join("data"), "0.0.0.0:1", &port.address(), &[]);
+    assert!(message.contains("--insecure"), "{message}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -46,13 +46,14 @@ async fn a_record_that_rots_on_one_disk_is_named() {
 
     // Shut down cleanly, so that the state is synced and log replay does not overwrite the corruption.
     assert!(cluster.terminate(2).success());
-    let said = wait::until("the one that is away is named", LIMIT, || async {
-        let said = format!("{:#}", cluster.nodes()[0].ctl(&["region", "verify", "2", "--timeout", "1"]).unwrap_err());
-        ensure!(said.contains("not known to be equal"), "{said}");
-        Ok(said)
+    let message = wait::until("the one that is away is named", LIMIT, || async {
+        let message =
+            format!("{:#}", cluster.nodes()[0].ctl(&["region", "verify", "2", "--timeout", "1"]).unwrap_err());
+        ensure!(message.contains("not known to be equal"), "{message}");
+        Ok(message)
     })
     .await;
-    assert!(said.contains("1 of 1"), "{said}");
+    assert!(message.contains("1 of 1"), "{message}");
 
     let key = rot(cluster.nodes()[2].data_dir());
     cluster.start(2);

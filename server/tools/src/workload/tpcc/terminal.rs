@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::{
     super::{
-        driver::{CONNECT_AGAIN_AFTER, Driver, LoadOptions, said},
+        driver::{CONNECT_AGAIN_AFTER, Driver, LoadOptions, error_summary},
         session::{Attempt, Session},
     },
     RunOptions, Size,
@@ -140,7 +140,7 @@ impl<'a> Terminal<'a> {
         if let Some(refusal) = refusal.filter(|_| PERMANENT.into_iter().any(is_of)) {
             bail!("{}: {} {refusal}", input.kind().name(), refusal.code().code());
         }
-        report.lock().error(error.as_ref().map_or_else(|| "no answer in time".to_owned(), said));
+        report.lock().error(error.as_ref().map_or_else(|| "no answer in time".to_owned(), error_summary));
         let is_retried = outcome == Outcome::Fail;
         if is_retried
             && is_of(CONFLICT)

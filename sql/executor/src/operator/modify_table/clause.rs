@@ -263,11 +263,10 @@ impl<'a> ModifyTableCall<'a, '_> {
             WriteCommand::Update(assignments) => assignments.iter().map(|(_, value)| value).collect(),
             WriteCommand::Delete | WriteCommand::Nothing => Vec::new(),
         };
-        let (names, facts) = (&self.node.relation.names, self.execution.runtime.facts);
-        let shown = columns
-            .iter()
-            .zip(values)
-            .map(|(column, value)| Ok(names.output(column.expr().ty, value, facts)?.unwrap_or("null".into())));
+        let (names, session_snapshot) = (&self.node.relation.names, self.execution.runtime.session_snapshot);
+        let shown = columns.iter().zip(values).map(|(column, value)| {
+            Ok(names.output(column.expr().ty, value, session_snapshot)?.unwrap_or("null".into()))
+        });
         Ok(format!("Failing row contains ({}).", shown.collect::<SqlResult<Vec<String>>>()?.join(", ")))
     }
 

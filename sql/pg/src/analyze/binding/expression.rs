@@ -125,13 +125,13 @@ pub fn has_subquery(expression: &str) -> bool {
 /// count.
 pub fn needs_session(expression: &str) -> bool {
     const SEQUENCES: [&str; 4] = ["nextval", "currval", "setval", "lastval"];
-    const FACTS: [&str; 5] =
+    const SESSION_FUNCTIONS: [&str; 5] =
         ["current_schema", "current_schemas", "current_catalog", "current_database", "pg_backend_pid"];
     let (statement, expressions) = TextKind::Expression.parse(expression).unwrap_or_default();
     let (sites, Ok(source)) = (NameLocations::of(&expressions), Source::new(&statement)) else { return false };
     let calls = sites.calls.iter().chain(&sites.keywords).filter_map(|location| source.at(*location));
     let mut names = calls.map(|first| source.word(source.name_end(first)));
-    names.any(|name| SEQUENCES.contains(&name) || FACTS.contains(&name) || overrides::is_sessions(name))
+    names.any(|name| SEQUENCES.contains(&name) || SESSION_FUNCTIONS.contains(&name) || overrides::is_sessions(name))
 }
 
 /// Returns the expression with references to the column `old` renamed to `new`.
@@ -171,9 +171,9 @@ impl AnalyzerCatalog {
         &self,
         kind: TextKind,
         (statement, from): (&str, &str),
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
-        let runtime = Runtime::naming(facts, self);
+        let runtime = Runtime::naming(session_snapshot, self);
         if !self.applies_casts(&runtime) {
             return Ok(None);
         }
@@ -198,7 +198,7 @@ impl AnalyzerCatalog {
         &self,
         statement: &str,
         trees: &[Expr],
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
         if !base_type::has_text(self.catalog()) {
             return Ok(None);
@@ -209,7 +209,7 @@ impl AnalyzerCatalog {
             tree.find(0, &mut |part, _| {
                 let ExprKind::Func(Func { oid, form: FuncForm::Call, .. }) = &part.kind else { return None };
                 let (id, at) = (object_of(*oid).filter(|_| extensions::is_native(*oid))?, source.at(part.location?)?);
-                let own = self.object(id).filter(|own| facts.schemas.contains(&own.schema))?;
+                let own = self.object(id).filter(|own| session_snapshot.schemas.contains(&own.schema))?;
                 if source.name_end(at) == at && source.word(at) == own.name {
                     source.replace(at, at, &qualified(&aliases::schema(id), &own.name));
                     is_changed = true;
@@ -224,11 +224,12 @@ impl AnalyzerCatalog {
         &self,
         id: Option<u32>,
         (kind, text): (TextKind, &str),
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
         new: &AnalyzerCatalog,
     ) -> Result<Rewrite> {
-        let (names, facts) = (self.with_aliases(text)?, facts.clone().with_markers(text));
-        let pinned = format!("{}{}", kind.prefix(), names.with_pinned_collations(text, &facts.schemas, new)?);
+        let (names, session_snapshot) = (self.with_aliases(text)?, session_snapshot.clone().with_markers(text));
+        let pinned =
+            format!("{}{}", kind.prefix(), names.with_pinned_collations(text, &session_snapshot.schemas, new)?);
         let marked = collate::marked_expression(&pinned).unwrap_or(pinned);
         let ((statement, mut expressions), catalog) = (kind.parse(&marked[kind.prefix().len()..])?, names.catalog());
         let sites = NameLocations::of(&expressions);
@@ -242,14 +243,14 @@ impl AnalyzerCatalog {
             }
             _ => {}
         }
-        if let Some(text) = names.expressions_with_casts(kind, (&statement, &from), &facts)? {
-            return self.rewrite_text(id, (kind, &text), &facts, new);
+        if let Some(text) = names.expressions_with_casts(kind, (&statement, &from), &session_snapshot)? {
+            return self.rewrite_text(id, (kind, &text), &session_snapshot, new);
         }
-        let runtime = Runtime::naming(&facts, &names);
+        let runtime = Runtime::naming(&session_snapshot, &names);
         let mut collector = Collector::new(&runtime, catalog);
         let trees = collector.expressions(expressions, &from).map_err(|error| error.with_position(None))?;
-        if let Some(text) = names.with_citext_overloads(&statement, &trees, &facts)? {
-            return self.rewrite_text(id, (kind, &text[kind.prefix().len()..]), &facts, new);
+        if let Some(text) = names.with_citext_overloads(&statement, &trees, &session_snapshot)? {
+            return self.rewrite_text(id, (kind, &text[kind.prefix().len()..]), &session_snapshot, new);
         }
         let mut rewriter = Rewriter::new(Source::new(&statement)?, collector.finish(), &runtime, [&names, new]);
         rewriter.is_of_table = true;
@@ -257,7 +258,7 @@ impl AnalyzerCatalog {
         let mut text = collate::unmarked(&bound.split_off(kind.prefix().len()), Parentheses::None, &str::to_owned);
         if kind == TextKind::PartitionKey {
             let classes;
-            (text, classes) = names.with_pinned_classes(&text, &facts, new)?;
+            (text, classes) = names.with_pinned_classes(&text, &session_snapshot, new)?;
             references.addresses.extend(classes);
         }
         Ok(Rewrite { text, statement, references, trees })
@@ -266,23 +267,23 @@ impl AnalyzerCatalog {
     /// Rewrites a stored expression so that its names and constants depend on no session setting. `table` is the id of
     /// the expression's table, or `None` for an expression of a domain.
     ///
-    /// Each name is resolved in this catalog under the settings `facts`, and then written as that object's name in the
+    /// Each name is resolved in this catalog under the settings `session_snapshot`, and then written as that object's name in the
     /// catalog `new`. Fails if analysis fails, or with 0A000 if the rewrite would change the expression's meaning.
     pub fn bind_text(
         &self,
         table: Option<u32>,
         (kind, text): (TextKind, &str),
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
         new: &AnalyzerCatalog,
     ) -> Result<String> {
         let plain = std::ptr::eq(self, new).then(|| self.without_row_types()).flatten();
         let plain_rewrite = plain.as_ref().and_then(|plain| {
-            let rewrite = plain.rewrite_text(table, (kind, text), facts, plain).ok()?;
+            let rewrite = plain.rewrite_text(table, (kind, text), session_snapshot, plain).ok()?;
             (!rewrite.trees.iter().any(crate::analyze::row_types::is_needed_by)).then_some((rewrite, plain))
         });
         let (rewrite, new) = match plain_rewrite {
             Some(found) => found,
-            None => (self.rewrite_text(table, (kind, text), facts, new)?, new),
+            None => (self.rewrite_text(table, (kind, text), session_snapshot, new)?, new),
         };
         let verified = |bound: String| {
             let again = new.rewrite_text(table, (kind, &bound), &SessionSnapshot::without_path(), new).ok()?;

@@ -70,18 +70,19 @@ impl AnalyzerCatalog {
     /// Returns the oids of a view and of all relations that it reads, for privilege checks. Each oid is paired with
     /// `Some(view)` if the relation is accessed as that view's owner, or with `None` if as the current user.
     pub fn relations_of_view(&self, schema: &str, name: &str) -> Result<Vec<(u32, Option<u32>)>> {
-        let (statement, facts) =
+        let (statement, session_snapshot) =
             (parse_tree(&format!("TABLE {}", qualified(schema, name)))?, SessionSnapshot::default());
-        let query = rupg_analyze::analyze(&statement, &Runtime::naming(&facts, self), &Params::default())?;
+        let query = rupg_analyze::analyze(&statement, &Runtime::naming(&session_snapshot, self), &Params::default())?;
         Ok(query.perms.iter().map(|perm| (perm.relid, crate::analyze::privileges::through(perm))).collect())
     }
 
     /// Returns a definition with the workarounds for the rupg library applied, and its user-defined casts written out.
-    fn corrected_definition(&self, text: &str, facts: &SessionSnapshot) -> Result<String> {
+    fn corrected_definition(&self, text: &str, session_snapshot: &SessionSnapshot) -> Result<String> {
         let text = &*stored_in_lists::spell_out(text);
         let Some(parsed) = parse(text)?.pop() else { return Ok(text.to_owned()) };
-        let corrected = parsed.corrected(&[], || Runtime::naming(facts, self))?.map(|(corrected, _)| corrected);
-        let written = self.with_casts(corrected.as_ref().unwrap_or(&parsed), &Params::default(), facts)?;
+        let corrected =
+            parsed.corrected(&[], || Runtime::naming(session_snapshot, self))?.map(|(corrected, _)| corrected);
+        let written = self.with_casts(corrected.as_ref().unwrap_or(&parsed), &Params::default(), session_snapshot)?;
         let edited = written.map(|(written, _)| written).or(corrected);
         Ok(edited.as_ref().map_or(text, |edited| edited.text()).to_owned())
     }
@@ -108,18 +109,27 @@ impl AnalyzerCatalog {
             texts = new.operators_of(id)?;
         }
         let is_generated = object.kind == ObjectKind::Operator || object.kind.has_generated_definition();
-        for (text, facts) in statements.iter().filter(|_| !is_generated) {
-            let (old, facts) = (self.with_aliases(text)?, SessionSnapshot::clone(facts).with_markers(text));
-            let pinned = old.with_pinned_collations(text, &facts.schemas, new)?;
+        for (text, session_snapshot) in statements.iter().filter(|_| !is_generated) {
+            let (old, session_snapshot) =
+                (self.with_aliases(text)?, SessionSnapshot::clone(session_snapshot).with_markers(text));
+            let pinned = old.with_pinned_collations(text, &session_snapshot.schemas, new)?;
             let text = &collate::marked(&pinned).unwrap_or(pinned);
-            let text = &without_table_commands(&old.corrected_definition(text, &facts)?)?;
-            let binder = Binder { id, object: &object, old: &old, new, facts: &facts, text, tree: parse_tree(text)? };
+            let text = &without_table_commands(&old.corrected_definition(text, &session_snapshot)?)?;
+            let binder = Binder {
+                id,
+                object: &object,
+                old: &old,
+                new,
+                session_snapshot: &session_snapshot,
+                text,
+                tree: parse_tree(text)?,
+            };
             if !binder.is_implied() {
                 let (text, found) = binder.bind(mode).map_err(|error| error.with_position(None))?;
                 texts.push(collate::unmarked(&text, Parentheses::None, &str::to_owned));
                 references.extend(found.addresses);
                 fingerprint.extend(found.fingerprint);
-                old.check_without_casts(&found.conversions, &facts)?;
+                old.check_without_casts(&found.conversions, &session_snapshot)?;
             }
         }
         references.retain(|used| object_of(used.oid) != Some(id));
@@ -142,7 +152,7 @@ struct Binder<'a> {
     object: &'a Object,
     old: &'a AnalyzerCatalog,
     new: &'a AnalyzerCatalog,
-    facts: &'a SessionSnapshot,
+    session_snapshot: &'a SessionSnapshot,
     text: &'a str,
     tree: Node,
 }
@@ -174,7 +184,7 @@ impl Binder<'_> {
     fn bind(&self, mode: RenameMode) -> Result<(String, References)> {
         let own_name = self.own_name();
         let references = self.references()?;
-        let runtime = Runtime::naming(self.facts, self.old);
+        let runtime = Runtime::naming(self.session_snapshot, self.old);
         let mut rewriter = Rewriter::new(Source::new(self.text)?, references, &runtime, [self.old, self.new]);
         rewriter.mode = mode;
         match &self.tree {
@@ -323,7 +333,7 @@ impl Binder<'_> {
     }
 
     fn references(&self) -> Result<References> {
-        let runtime = Runtime::naming(self.facts, self.old);
+        let runtime = Runtime::naming(self.session_snapshot, self.old);
         let (catalog, copy) = self.with_copy(&runtime)?;
         match self.references_in(&catalog, copy) {
             Err(_) if copy != 0 => {
@@ -337,7 +347,7 @@ impl Binder<'_> {
     }
 
     fn references_in(&self, catalog: &Catalog, copy: u32) -> Result<References> {
-        let runtime = Runtime::naming(self.facts, self.old);
+        let runtime = Runtime::naming(self.session_snapshot, self.old);
         let mut collector = Collector::new(&runtime, catalog);
         let (expressions, from) = self.expressions(&runtime).unwrap_or_default();
         collector.expressions(expressions, &from)?;

@@ -263,8 +263,9 @@ impl<'a> Rewriter<'a> {
     }
 
     fn literals(&mut self) -> Result<()> {
-        let (facts, mut texts) = (SessionSnapshot::without_path(), BTreeMap::<usize, BTreeSet<String>>::new());
-        let runtime = Runtime::naming(&facts, self.new);
+        let (session_snapshot, mut texts) =
+            (SessionSnapshot::without_path(), BTreeMap::<usize, BTreeSet<String>>::new());
+        let runtime = Runtime::naming(&session_snapshot, self.new);
         for literal in &self.references.literals {
             // Skip literals that are not in this SQL text. The list also has literals from the views that the query
             // reads.

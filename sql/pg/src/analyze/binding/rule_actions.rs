@@ -186,7 +186,8 @@ impl BoundRules<'_> {
         active: &mut Vec<(u32, u8)>,
     ) -> Result<Vec<ProductQuery>> {
         // The catalog's rules have no actions, so this gives at most the statement itself.
-        let Some(mut remainder) = rupg_analyze::query_rewrite(&stmt, &Runtime::naming(&self.facts, &self.names))?
+        let Some(mut remainder) =
+            rupg_analyze::query_rewrite(&stmt, &Runtime::naming(&self.session_snapshot, &self.names))?
         else {
             return Ok(vec![ProductQuery { stmt, sets_tag: false, rule_relation, origin, remainder: None }]);
         };
@@ -296,7 +297,7 @@ impl BoundRules<'_> {
                 return Err(not_yet("DEFAULT in only some rows of a rule's VALUES"));
             }
             if insert.cols.is_empty() {
-                let runtime = Runtime::naming(&self.facts, &self.names);
+                let runtime = Runtime::naming(&self.session_snapshot, &self.names);
                 let table = insert.relation.as_deref().and_then(|name| relation_oid(&runtime, name));
                 let columns =
                     table.and_then(|oid| self.names.catalog().relation(oid)).into_iter().flat_map(|own| &own.columns);

@@ -126,7 +126,7 @@ impl BoundRules<'_> {
 
     /// The rules that a statement fires.
     pub(super) fn rules_of(&self, statement: &Node) -> Vec<&rupg_catalog::Rule> {
-        let runtime = Runtime::naming(&self.facts, &self.names);
+        let runtime = Runtime::naming(&self.session_snapshot, &self.names);
         let fired =
             WriteParts::of(statement).and_then(|write| Some((relation_oid(&runtime, write.table)?, write.event)));
         self.names.catalog().rules().filter(|rule| Some((rule.relation, rule.event)) == fired).collect()

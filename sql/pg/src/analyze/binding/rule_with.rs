@@ -78,7 +78,7 @@ impl BoundRules<'_> {
         let Some(relation) = relations.pop_first() else { return Ok(None) };
         let mut plain = self.names.clone();
         plain.set_catalog(without_rules(self.names.catalog())?);
-        let original = rupg_analyze::analyze(statement, &Runtime::naming(&self.facts, &plain), parameters)?;
+        let original = rupg_analyze::analyze(statement, &Runtime::naming(&self.session_snapshot, &plain), parameters)?;
         for cte in queries(&mut with) {
             self.check_not_captured(cte.ctename.as_deref().unwrap_or_default())?;
             if let Some(write) = cte.ctequery.take() {

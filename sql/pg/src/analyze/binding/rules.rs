@@ -33,7 +33,7 @@ pub(crate) struct BoundRules<'a> {
     /// distinguishes the nodes of a rule from those of the user's statement.
     pub(super) names: AnalyzerCatalog,
     pub(super) offset: usize,
-    pub(super) facts: SessionSnapshot,
+    pub(super) session_snapshot: SessionSnapshot,
     /// Maps the source location at which each rule's text begins to the oid of the rule's table or view.
     pub(super) relations: BTreeMap<usize, u32>,
     /// The CREATE RULE texts of all rules, concatenated.
@@ -45,7 +45,7 @@ pub(crate) struct BoundRules<'a> {
 }
 
 impl<'a> BoundRules<'a> {
-    pub(crate) fn new(statement: &'a str, names: &AnalyzerCatalog, facts: &SessionSnapshot) -> Result<Self> {
+    pub(crate) fn new(statement: &'a str, names: &AnalyzerCatalog, session_snapshot: &SessionSnapshot) -> Result<Self> {
         let (catalog, offset) = (names.catalog(), statement.len().max(MIN_OFFSET));
         let (mut names, mut texts) = (names.clone(), String::new());
         let (mut relations, mut returning, mut definitions) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
@@ -70,7 +70,7 @@ impl<'a> BoundRules<'a> {
             names,
             offset,
             relations,
-            facts: facts.clone().with_markers(&texts),
+            session_snapshot: session_snapshot.clone().with_markers(&texts),
             texts,
             definitions,
             returning,
@@ -83,7 +83,7 @@ impl<'a> BoundRules<'a> {
     pub(crate) fn analyse(&self, analyse: impl Fn(&Runtime<'_>) -> Result<Query>) -> Result<Query> {
         let (mut names, mut hidden) = (self.names.clone(), BTreeSet::new());
         loop {
-            let query = analyse(&Runtime::naming(&self.facts, &names));
+            let query = analyse(&Runtime::naming(&self.session_snapshot, &names));
             let strangers = query.as_ref().map_or_else(|_| Ok(self.namesakes()), |query| self.strangers(query))?;
             if strangers.is_subset(&hidden) {
                 return query;
@@ -101,7 +101,7 @@ impl<'a> BoundRules<'a> {
     /// Finds the names in rule actions that `query` resolved to the wrong function or operator, such as an overload
     /// created after the rule. Returns the object ids of those functions and operators.
     fn strangers(&self, query: &Query) -> Result<BTreeSet<u32>> {
-        let runtime = Runtime::naming(&self.facts, &self.names);
+        let runtime = Runtime::naming(&self.session_snapshot, &self.names);
         let mut collector = Collector::new(&runtime, self.names.catalog());
         collector.query(query, &[]);
         let (found, bound) = (collector.finish(), aliases::ids(&self.texts));
@@ -122,9 +122,11 @@ impl<'a> BoundRules<'a> {
             (self.names.catalog(), [&*self.texts, self.statement].map(str::to_lowercase));
         // A statement can use a comparison or LIKE operator without spelling it, through keywords such as IN and LIKE.
         // So always treat these operators as used by the statement.
-        let is_said = |name: &str| statement.contains(name) || "<= >= <> !~~* !~".contains(name);
+        let is_mentioned = |name: &str| statement.contains(name) || "<= >= <> !~~* !~".contains(name);
         let functions = catalog.functions().map(|row| (row.oid, &row.name));
         let all = functions.chain(catalog.operators().map(|row| (row.oid, &row.name)));
-        all.filter(|(_, name)| rules.contains(*name) && !is_said(name)).filter_map(|(oid, _)| object_of(oid)).collect()
+        all.filter(|(_, name)| rules.contains(*name) && !is_mentioned(name))
+            .filter_map(|(oid, _)| object_of(oid))
+            .collect()
     }
 }

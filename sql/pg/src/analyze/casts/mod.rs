@@ -171,8 +171,8 @@ impl AnalyzerCatalog {
             objects.extend(object_of(used).filter(|id| !objects.contains(id)));
             tables.extend(table_of(used).filter(|id| !tables.contains(id)));
         }
-        let facts = SessionSnapshot::without_path();
-        let _types = Runtime::naming(&facts, self);
+        let session_snapshot = SessionSnapshot::without_path();
+        let _types = Runtime::naming(&session_snapshot, self);
         let is_used = [cast.source, cast.target].iter().all(|of| types::base(*of) == *of);
         let others = Vec::from_iter(
             (is_used && cast.func != 0 && has_string_side(cast)).then(|| REPLACES_CONVERSION.to_owned()),
@@ -216,11 +216,15 @@ impl AnalyzerCatalog {
     }
 
     /// Runs CREATE CAST or COMMENT ON CAST, and returns its warnings. Returns `None` for any other statement.
-    pub(crate) fn run_cast_statement(&mut self, node: &Node, facts: &SessionSnapshot) -> Result<Option<Vec<Error>>> {
+    pub(crate) fn run_cast_statement(
+        &mut self,
+        node: &Node,
+        session_snapshot: &SessionSnapshot,
+    ) -> Result<Option<Vec<Error>>> {
         let warnings = match node {
-            Node::CreateCastStmt(create) => self.create_cast(create, facts)?,
+            Node::CreateCastStmt(create) => self.create_cast(create, session_snapshot)?,
             Node::CommentStmt(comment) if comment.objtype == ObjectType::OBJECT_CAST => {
-                let found = ObjRef::new(PG_CAST, self.find_cast(comment.object.as_ref(), facts)?);
+                let found = ObjRef::new(PG_CAST, self.find_cast(comment.object.as_ref(), session_snapshot)?);
                 let text = comment.comment.as_deref().filter(|text| !text.is_empty());
                 self.catalog_mut().set_description(found, text.map(str::to_owned));
                 Vec::new()
@@ -232,11 +236,13 @@ impl AnalyzerCatalog {
         Ok(Some(warnings))
     }
 
-    fn create_cast(&mut self, create: &CreateCastStmt, facts: &SessionSnapshot) -> Result<Vec<Error>> {
+    fn create_cast(&mut self, create: &CreateCastStmt, session_snapshot: &SessionSnapshot) -> Result<Vec<Error>> {
         let names = [&create.sourcetype, &create.targettype].map(|name| name.clone().map(Node::TypeName));
-        let (source, target) = self.type_pair(Some(&Node::List(names.to_vec())), facts)?;
+        let (source, target) = self.type_pair(Some(&Node::List(names.to_vec())), session_snapshot)?;
         let func = match create.func.clone().map(Node::ObjectWithArgs) {
-            Some(node) => self.find(Class::Function, &TypedName { node, statement: String::new() }, facts)?,
+            Some(node) => {
+                self.find(Class::Function, &TypedName { node, statement: String::new() }, session_snapshot)?
+            }
             None => 0,
         };
         let context = match create.context {
@@ -250,7 +256,7 @@ impl AnalyzerCatalog {
             _ => BY_FUNCTION,
         };
         let cast = Cast { oid: self.catalog().next_oid(), source, target, func, context, method };
-        let warning = self.check_cast(&cast, facts)?;
+        let warning = self.check_cast(&cast, session_snapshot)?;
         // Statements call the function through its alias schema.
         object_of(func).into_iter().try_for_each(|id| self.add_aliases(&aliases::marker(id)))?;
         self.casts.push(cast);
@@ -258,8 +264,8 @@ impl AnalyzerCatalog {
     }
 
     /// Validates a new cast. Returns the warning that a cast from or to a domain is never used.
-    fn check_cast(&self, cast: &Cast, facts: &SessionSnapshot) -> Result<Option<Error>> {
-        let _types = Runtime::naming(facts, self);
+    fn check_cast(&self, cast: &Cast, session_snapshot: &SessionSnapshot) -> Result<Option<Error>> {
+        let _types = Runtime::naming(session_snapshot, self);
         let side_of_kind = |kind: u8| {
             let sides = [("source", cast.source), ("target", cast.target)];
             sides.into_iter().find(|(_, of)| types::row(*of).is_some_and(|row| row.kind == kind))
@@ -290,9 +296,9 @@ impl AnalyzerCatalog {
     }
 
     /// Resolves the two type names in `(source AS target)`.
-    fn type_pair(&self, names: Option<&Node>, facts: &SessionSnapshot) -> Result<(u32, u32)> {
+    fn type_pair(&self, names: Option<&Node>, session_snapshot: &SessionSnapshot) -> Result<(u32, u32)> {
         let Some(Node::List(names)) = names else { return Err(Error::internal("a cast has no types")) };
-        let found = rupg_analyze::param_types(names, &Runtime::naming(facts, self));
+        let found = rupg_analyze::param_types(names, &Runtime::naming(session_snapshot, self));
         match found.map_err(|error| error.with_position(None))?[..] {
             [source, target] => Ok((source, target)),
             _ => Err(Error::internal("a cast needs two types")),
@@ -300,8 +306,8 @@ impl AnalyzerCatalog {
     }
 
     /// Resolves `(source AS target)` to the oid of a user-defined cast. Fails with 42704 if there is no such cast.
-    fn find_cast(&self, names: Option<&Node>, facts: &SessionSnapshot) -> Result<u32> {
-        let (source, target) = self.type_pair(names, facts)?;
+    fn find_cast(&self, names: Option<&Node>, session_snapshot: &SessionSnapshot) -> Result<u32> {
+        let (source, target) = self.type_pair(names, session_snapshot)?;
         if builtin::cast(source, target).is_some() {
             return Err(not_yet("a change of a built-in cast"));
         }
@@ -312,9 +318,13 @@ impl AnalyzerCatalog {
     }
 
     /// Resolves the cast that DROP CAST names. With IF EXISTS, a missing cast or type gives a notice instead.
-    pub(crate) fn dropped_cast(&self, drop: &DropStmt, facts: &SessionSnapshot) -> Result<(Vec<Address>, Vec<Error>)> {
+    pub(crate) fn dropped_cast(
+        &self,
+        drop: &DropStmt,
+        session_snapshot: &SessionSnapshot,
+    ) -> Result<(Vec<Address>, Vec<Error>)> {
         let names = drop.objects.first().and_then(Option::as_ref);
-        let error = match self.find_cast(names, facts) {
+        let error = match self.find_cast(names, session_snapshot) {
             Ok(oid) => return Ok((vec![Address::new(PG_CAST, oid)], Vec::new())),
             Err(error) if drop.missing_ok && matches!(error.state().as_str(), "42704" | "3F000") => error,
             Err(error) => return Err(error),
@@ -324,7 +334,7 @@ impl AnalyzerCatalog {
             (Some(schema), own) => qualified(&schema, &own),
             (None, own) => own,
         };
-        let message = match (names, self.type_pair(names, facts)) {
+        let message = match (names, self.type_pair(names, session_snapshot)) {
             (Some(Node::List(names)), Ok(_))
                 if let [Some(Node::TypeName(source)), Some(Node::TypeName(target))] = &names[..] =>
             {
@@ -343,8 +353,10 @@ impl AnalyzerCatalog {
     }
 
     /// Fails with 0A000 if a new definition still has a conversion through text that a cast's function must replace.
-    pub(crate) fn check_without_casts(&self, conversions: &[Expr], facts: &SessionSnapshot) -> Result<()> {
-        match facts.user.authority.is_some() && conversions.iter().any(|own| self.cast_in_place_of(own).is_some()) {
+    pub(crate) fn check_without_casts(&self, conversions: &[Expr], session_snapshot: &SessionSnapshot) -> Result<()> {
+        match session_snapshot.user.authority.is_some()
+            && conversions.iter().any(|own| self.cast_in_place_of(own).is_some())
+        {
             true => Err(not_yet("a user-defined cast in this part of a definition").with_hint("Call its function.")),
             false => Ok(()),
         }

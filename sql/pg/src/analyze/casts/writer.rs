@@ -197,12 +197,12 @@ impl AnalyzerCatalog {
         &self,
         parsed: &ParsedStatement,
         parameters: &Params,
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> Result<Option<(ParsedStatement, CastEdits)>> {
         if self.casts.is_empty() || parsed.has_written_casts {
             return Ok(None);
         }
-        let runtime = Runtime::naming(facts, self);
+        let runtime = Runtime::naming(session_snapshot, self);
         if !self.applies_casts(&runtime) {
             return Ok(None);
         }

@@ -48,7 +48,7 @@ fn definition_in(create: &DefineStmt) -> Result<CollationDefinition> {
         let Some(at) = OPTIONS.iter().position(|known| *known == name) else {
             return Err(syntax(format!("collation attribute \"{name}\" not recognized")));
         };
-        let value = match (&element.arg, option(node).map(|own| own.said)) {
+        let value = match (&element.arg, option(node).map(|own| own.value)) {
             (Some(Node::TypeName(name)), _) => words(&name.names).join("."),
             (_, Some(CopyOptionValue::Text(text))) => text,
             _ => "true".to_owned(),
@@ -92,28 +92,32 @@ impl AnalyzerCatalog {
         &mut self,
         parsed: &ParsedStatement,
         id: u32,
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> Result<Option<DefinitionOutcome>> {
         const KIND: ObjectType = ObjectType::OBJECT_COLLATION;
         let (oid, schema, name) = match &parsed.node {
             Node::DefineStmt(create) if create.kind == KIND => {
-                return self.create_collation(create, id, facts).map(Some);
+                return self.create_collation(create, id, session_snapshot).map(Some);
             }
-            Node::RenameStmt(rename) if rename.renameType == KIND => {
-                (self.user_collation(&name_in(rename.object.as_ref()), facts)?, None, rename.newname.as_deref())
-            }
-            Node::AlterObjectSchemaStmt(alter) if alter.objectType == KIND => {
-                (self.user_collation(&name_in(alter.object.as_ref()), facts)?, alter.newschema.as_deref(), None)
-            }
+            Node::RenameStmt(rename) if rename.renameType == KIND => (
+                self.user_collation(&name_in(rename.object.as_ref()), session_snapshot)?,
+                None,
+                rename.newname.as_deref(),
+            ),
+            Node::AlterObjectSchemaStmt(alter) if alter.objectType == KIND => (
+                self.user_collation(&name_in(alter.object.as_ref()), session_snapshot)?,
+                alter.newschema.as_deref(),
+                None,
+            ),
             Node::CommentStmt(comment) if comment.objtype == KIND => {
-                let oid = self.user_collation(&name_in(comment.object.as_ref()), facts)?;
+                let oid = self.user_collation(&name_in(comment.object.as_ref()), session_snapshot)?;
                 let text = comment.comment.as_deref().filter(|text| !text.is_empty()).map(str::to_owned);
                 self.catalog_mut().set_description(ObjRef::new(PG_COLLATION, oid), text);
                 return Ok(Some(DefinitionOutcome { changed: Vec::from_iter(object_of(oid)), ..Default::default() }));
             }
             // REFRESH VERSION has nothing to do, because each index records the version of its keys.
             Node::AlterCollationStmt(alter) => {
-                self.find_collation(&words(&alter.collname), &facts.schemas)?;
+                self.find_collation(&words(&alter.collname), &session_snapshot.schemas)?;
                 let notice = Error::new(SqlState::SUCCESSFUL_COMPLETION, "version has not changed").as_notice();
                 return Ok(Some(DefinitionOutcome { notices: vec![notice], ..Default::default() }));
             }
@@ -132,14 +136,14 @@ impl AnalyzerCatalog {
     }
 
     /// Resolves the name of a user-defined collation to its oid. Fails with 0A000 for a predefined one.
-    fn user_collation(&self, name: &[String], facts: &SessionSnapshot) -> Result<u32> {
-        let oid = self.find_collation(name, &facts.schemas)?.oid;
+    fn user_collation(&self, name: &[String], session_snapshot: &SessionSnapshot) -> Result<u32> {
+        let oid = self.find_collation(name, &session_snapshot.schemas)?.oid;
         object_of(oid).map(|_| oid).ok_or_else(|| not_yet("a change of a predefined collation"))
     }
 
     /// Returns the oid of the user-defined collation that the object of ALTER COLLATION names.
-    pub(crate) fn altered_collation(&self, object: &Node, facts: &SessionSnapshot) -> Result<u32> {
-        self.user_collation(&name_in(Some(object)), facts)
+    pub(crate) fn altered_collation(&self, object: &Node, session_snapshot: &SessionSnapshot) -> Result<u32> {
+        self.user_collation(&name_in(Some(object)), session_snapshot)
     }
 
     fn check_schema(&self, schema: &str) -> Result<()> {
@@ -153,10 +157,15 @@ impl AnalyzerCatalog {
         exists.then_some(()).ok_or_else(missing)
     }
 
-    fn create_collation(&mut self, create: &DefineStmt, id: u32, facts: &SessionSnapshot) -> Result<DefinitionOutcome> {
+    fn create_collation(
+        &mut self,
+        create: &DefineStmt,
+        id: u32,
+        session_snapshot: &SessionSnapshot,
+    ) -> Result<DefinitionOutcome> {
         let mut parts = words(&create.defnames);
         let name = parts.pop().unwrap_or_default();
-        let first = || facts.schemas.iter().find(|schema| !schema.starts_with("pg_temp_")).cloned();
+        let first = || session_snapshot.schemas.iter().find(|schema| !schema.starts_with("pg_temp_")).cloned();
         let unselected = || Error::new(SqlState::UNDEFINED_SCHEMA, "no schema has been selected to create in");
         let schema = parts.pop().or_else(first).ok_or_else(unselected)?;
         self.check_schema(&schema)?;
@@ -166,7 +175,7 @@ impl AnalyzerCatalog {
                     Some(Node::TypeName(name)) => words(&name.names),
                     other => name_in(other.as_ref()),
                 };
-                let copied = self.collation_definition(self.find_collation(&name, &facts.schemas)?.oid);
+                let copied = self.collation_definition(self.find_collation(&name, &session_snapshot.schemas)?.oid);
                 copied.cloned().ok_or_else(|| invalid("collation \"default\" cannot be copied"))?
             }
             _ => definition_in(create)?,
@@ -208,11 +217,11 @@ impl AnalyzerCatalog {
     pub(crate) fn dropped_collations(
         &self,
         drop: &DropStmt,
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> Result<(Vec<Address>, Vec<Error>)> {
         let (mut named, mut notices) = (Vec::new(), Vec::new());
         for name in drop.objects.iter().map(|object| name_in(object.as_ref())) {
-            match self.user_collation(&name, facts) {
+            match self.user_collation(&name, session_snapshot) {
                 Ok(oid) => named.push(Address::new(PG_COLLATION, oid)),
                 Err(error) if drop.missing_ok && error.state() == SqlState::UNDEFINED_OBJECT => {
                     let is_known = |schema: &&String| {
@@ -239,7 +248,7 @@ impl AnalyzerCatalog {
     pub(crate) fn take_domain_collation(
         &self,
         (node, text): (&mut Node, &str),
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> Result<Option<Collation>> {
         let clause = match node {
             Node::CreateDomainStmt(domain) => domain.collClause.as_deref_mut(),
@@ -247,24 +256,24 @@ impl AnalyzerCatalog {
             Node::CompositeTypeStmt(_) | Node::AlterTableStmt(_) if collate::names_locale(text) => {
                 return Err(not_yet("a collation with a locale on an attribute of a type"));
             }
-            Node::CreateRangeStmt(range) => return self.check_range_option(range, facts).map(|()| None),
+            Node::CreateRangeStmt(range) => return self.check_range_option(range, session_snapshot).map(|()| None),
             _ => None,
         };
         let Some(clause) = clause else { return Ok(None) };
-        let found = self.find_collation(&words(&clause.collname), &facts.schemas);
+        let found = self.find_collation(&words(&clause.collname), &session_snapshot.schemas);
         let found = found.map_err(|error| error.with_position(usize::try_from(clause.location).ok()))?;
         clause.collname = vec![Some(Node::String("default".into()))];
         Ok(Some(found))
     }
 
     /// Fails with 0A000 if a range type names a collation that the rupg library does not know.
-    fn check_range_option(&self, range: &CreateRangeStmt, facts: &SessionSnapshot) -> Result<()> {
+    fn check_range_option(&self, range: &CreateRangeStmt, session_snapshot: &SessionSnapshot) -> Result<()> {
         for option in range.params.iter().flatten() {
             if let Node::DefElem(option) = option
                 && let (Some("collation"), Some(Node::TypeName(name))) = (option.defname.as_deref(), &option.arg)
                 && !collate::is_basic(&words(&name.names))
             {
-                self.find_collation(&words(&name.names), &facts.schemas)?;
+                self.find_collation(&words(&name.names), &session_snapshot.schemas)?;
                 return Err(not_yet("a range type over texts in the order of a locale"));
             }
         }
@@ -320,14 +329,14 @@ impl AnalyzerCatalog {
 
     /// Fails with 42P21 or 42P22 if the view with this id has conflicting collations, and with 42P16 if a column has
     /// another collation than in the catalog `before`. Does nothing for another object.
-    pub fn check_view_collations(&self, id: u32, before: &Self, facts: &SessionSnapshot) -> Result<()> {
-        let new = match self.view_collations(id, facts) {
+    pub fn check_view_collations(&self, id: u32, before: &Self, session_snapshot: &SessionSnapshot) -> Result<()> {
+        let new = match self.view_collations(id, session_snapshot) {
             Err(error) if matches!(error.state().as_str(), "42P21" | "42P22" | "42804") => {
                 return Err(error.with_position(None));
             }
             other => other,
         };
-        let (Ok(old), Ok(new)) = (before.view_collations(id, facts), new) else { return Ok(()) };
+        let (Ok(old), Ok(new)) = (before.view_collations(id, session_snapshot), new) else { return Ok(()) };
         let of_type = |of: u32| self.type_collation(of).map(|own| own.oid);
         for (at, (name, of, _)) in before.columns_of_view(id).into_iter().enumerate() {
             let [from, to] = [&old, &new].map(|all| all.get(at).and_then(|own| own.collation).or(of_type(of)));
@@ -343,16 +352,16 @@ impl AnalyzerCatalog {
     /// Returns what the COLLATE clauses and the collated columns in the view with this id make of its columns. The list
     /// is empty if there are none. Fails like a query that reads the view, and with 42P22 if a column has conflicting
     /// collations.
-    pub fn view_collations(&self, id: u32, facts: &SessionSnapshot) -> Result<Vec<ViewColumn>> {
+    pub fn view_collations(&self, id: u32, session_snapshot: &SessionSnapshot) -> Result<Vec<ViewColumn>> {
         let mut texts = self.catalog().relations().filter_map(|relation| relation.view.as_ref());
         let is_collated = self.has_declared_collations() || texts.any(|view| collate::may_have_clause(&view.text));
         let oid = oids::oid_of_relation(id);
         let Some(view) = self.catalog().relation(oid).filter(|own| is_collated && own.view.is_some()) else {
             return Ok(Vec::new());
         };
-        let runtime = Runtime::naming(facts, self);
+        let runtime = Runtime::naming(session_snapshot, self);
         let Some(mut query) = rupg_analyze::view_query(&runtime, oid)? else { return Ok(Vec::new()) };
-        let targets = collations::put_in(&mut query, self, &runtime, || facts.schemas.clone())?;
+        let targets = collations::put_in(&mut query, self, &runtime, || session_snapshot.schemas.clone())?;
         if let Some((_, column)) = targets.iter().zip(&view.columns).find(|(own, _)| own.is_conflict()) {
             let message = format!("could not determine which collation to use for view column \"{}\"", column.name);
             return Err(collations::runtime::indeterminate(message));

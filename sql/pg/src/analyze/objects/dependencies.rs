@@ -195,14 +195,18 @@ impl AnalyzerCatalog {
     ///
     /// The rupg library has no function for this lookup. So each name is dropped with CASCADE from a copy of the
     /// catalog. Of the objects that disappear, the named one is recognised by having the most dependents.
-    pub fn dropped_by(&self, parsed: &ParsedStatement, facts: &SessionSnapshot) -> Result<(Vec<Address>, Vec<Error>)> {
+    pub fn dropped_by(
+        &self,
+        parsed: &ParsedStatement,
+        session_snapshot: &SessionSnapshot,
+    ) -> Result<(Vec<Address>, Vec<Error>)> {
         let Node::DropStmt(drop) = &parsed.node else { return Err(Error::internal("no DROP")) };
         if drop.removeType == ObjectType::OBJECT_CAST {
-            return self.dropped_cast(drop, facts);
+            return self.dropped_cast(drop, session_snapshot);
         }
 
         if drop.removeType == ObjectType::OBJECT_COLLATION {
-            return self.dropped_collations(drop, facts);
+            return self.dropped_collations(drop, session_snapshot);
         }
         let (before, mut named, mut notices) = (addresses(self.catalog(), |_| true), Vec::new(), Vec::new());
         for name in &drop.objects {
@@ -210,7 +214,7 @@ impl AnalyzerCatalog {
             if let Node::DropStmt(one) = &mut one.node {
                 (one.objects, one.behavior) = (vec![name.clone()], DropBehavior::DROP_CASCADE);
             }
-            let mut said = match after.run(&one, facts) {
+            let mut outcome = match after.run(&one, session_snapshot) {
                 Err(error) if drop.missing_ok && error.state() == rupg_common::SqlState::UNDEFINED_SCHEMA => {
                     vec![skipping(error.message())]
                 }
@@ -223,7 +227,9 @@ impl AnalyzerCatalog {
             let public = after.catalog().schema_dropped(PUBLIC) && !self.catalog().schema_dropped(PUBLIC);
             match gone.max_by_key(reach).copied().or(public.then(|| Address::new(PG_NAMESPACE, PUBLIC))) {
                 Some(address) => named.push(address),
-                None if said.iter().any(|notice| notice.message().ends_with("skipping")) => notices.append(&mut said),
+                None if outcome.iter().any(|notice| notice.message().ends_with("skipping")) => {
+                    notices.append(&mut outcome)
+                }
                 None => return Err(not_yet("DROP of this built-in object")),
             }
         }
@@ -250,8 +256,8 @@ impl AnalyzerCatalog {
             (PG_OPERATOR, oid::REGOPERATOR),
         ];
         let (_, alias) = aliases.into_iter().find(|(class, _)| *class == address.class)?;
-        let facts = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
-        self.output(alias, &Value::Oid(address.oid), &facts).ok()?
+        let session_snapshot = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
+        self.output(alias, &Value::Oid(address.oid), &session_snapshot).ok()?
     }
 
     /// Describes an object as PostgreSQL's messages do, such as `column a of table t`. Names are qualified unless they

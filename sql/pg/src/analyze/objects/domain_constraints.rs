@@ -17,18 +17,22 @@ use crate::{
 
 impl AnalyzerCatalog {
     /// Runs COMMENT ON a domain's constraint, or a stored mark of NOT VALID. Returns `false` for any other statement.
-    pub(crate) fn run_domain_constraint_statement(&mut self, node: &Node, facts: &SessionSnapshot) -> Result<bool> {
+    pub(crate) fn run_domain_constraint_statement(
+        &mut self,
+        node: &Node,
+        session_snapshot: &SessionSnapshot,
+    ) -> Result<bool> {
         match node {
             Node::CommentStmt(comment) if comment.objtype == ObjectType::OBJECT_DOMCONSTRAINT => {
                 let Some(Node::List(parts)) = &comment.object else { return Ok(false) };
                 let [Some(Node::TypeName(domain)), Some(Node::String(name))] = &parts[..] else { return Ok(false) };
-                let constraint = self.find_domain_constraint(&domain.names, name, facts)?;
+                let constraint = self.find_domain_constraint(&domain.names, name, session_snapshot)?;
                 let text = comment.comment.as_deref().filter(|text| !text.is_empty()).map(str::to_owned);
                 self.set_constraint_comment(constraint, text);
             }
             Node::AlterDomainStmt(alter) if let Some(Node::Constraint(mark)) = &alter.def => {
                 let name = mark.conname.as_deref().unwrap_or_default();
-                let constraint = self.find_domain_constraint(&alter.typeName, name, facts)?;
+                let constraint = self.find_domain_constraint(&alter.typeName, name, session_snapshot)?;
                 self.catalog_mut().set_constraint_validated(constraint, false)?;
             }
             _ => return Ok(false),
@@ -42,9 +46,9 @@ impl AnalyzerCatalog {
     }
 
     /// Returns the oid of a domain's constraint. Fails with 42704 if the domain or the constraint does not exist.
-    fn find_domain_constraint(&self, domain: &List, name: &str, facts: &SessionSnapshot) -> Result<u32> {
+    fn find_domain_constraint(&self, domain: &List, name: &str, session_snapshot: &SessionSnapshot) -> Result<u32> {
         let text = Vec::from_iter(strings(domain).map(quoted)).join(".");
-        let found = rupg_analyze::parse_type(&text, &Runtime::naming(facts, self))?;
+        let found = rupg_analyze::parse_type(&text, &Runtime::naming(session_snapshot, self))?;
         let (of, _) = found.map_err(|error| error.with_position(None))?;
         let constraint = self.catalog().constraints_of_domain(of).find(|own| own.name == name);
         constraint.map(|own| own.oid).ok_or_else(|| {

@@ -64,23 +64,23 @@ impl AnalyzerCatalog {
     pub(crate) fn run_beside_rupg(
         &mut self,
         parsed: &ParsedStatement,
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> Result<Option<Vec<Error>>> {
         if matches!(&parsed.node, Node::CreateStatsStmt(create) if create.defnames.is_empty()) {
             return Err(Error::new(SqlState::SYNTAX_ERROR, "CREATE STATISTICS requires a name"));
         }
-        if self.run_domain_constraint_statement(&parsed.node, facts)? {
+        if self.run_domain_constraint_statement(&parsed.node, session_snapshot)? {
             return Ok(Some(Vec::new()));
         }
-        if self.run_rule_statement(&parsed.node, facts)? {
+        if self.run_rule_statement(&parsed.node, session_snapshot)? {
             return Ok(Some(Vec::new()));
         }
-        if self.run_text_search_statement(&parsed.node, facts)?
-            || self.comment_on_class_or_family(&parsed.node, facts)?
+        if self.run_text_search_statement(&parsed.node, session_snapshot)?
+            || self.comment_on_class_or_family(&parsed.node, session_snapshot)?
         {
             return Ok(Some(Vec::new()));
         }
-        self.run_cast_statement(&parsed.node, facts)
+        self.run_cast_statement(&parsed.node, session_snapshot)
     }
 
     /// Returns the oid of each user-defined object of these kinds, with a text that changes whenever the object does.
@@ -184,15 +184,20 @@ impl AnalyzerCatalog {
     }
 
     /// Resolves the name of one of these objects, except a cast. Returns `None` for any other class.
-    pub(crate) fn find_generated(&self, class: Class, name: &Node, facts: &SessionSnapshot) -> Option<Result<u32>> {
+    pub(crate) fn find_generated(
+        &self,
+        class: Class,
+        name: &Node,
+        session_snapshot: &SessionSnapshot,
+    ) -> Option<Result<u32>> {
         if let Some(class) = text_search::class_of(class.object_type()) {
-            return Some(self.find_text_search(class, Some(name), facts));
+            return Some(self.find_text_search(class, Some(name), session_snapshot));
         }
-        if let Some(found) = self.altered_class_or_family((class.object_type(), name), facts) {
+        if let Some(found) = self.altered_class_or_family((class.object_type(), name), session_snapshot) {
             return Some(found.map(|object| object.oid));
         }
         let (Class::Statistics, Node::List(parts)) = (class, name) else { return None };
-        let ((schema, name), runtime) = (name_of(parts), Runtime::naming(facts, self));
+        let ((schema, name), runtime) = (name_of(parts), Runtime::naming(session_snapshot, self));
         let path = match &schema {
             Some(schema) => Vec::from_iter(runtime.namespace(schema)),
             None => [vec![PG_CATALOG], Env::search_path(&runtime)].concat(),

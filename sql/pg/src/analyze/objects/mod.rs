@@ -349,7 +349,11 @@ pub fn temporary_relation(text: &str, schema: &str) -> Result<Option<String>> {
     if view.relpersistence != b't' && view.schemaname.as_deref() != Some("pg_temp") {
         return Ok(None);
     }
-    if view.schemaname.as_deref().is_some_and(|said| said != "pg_temp" && said != schema) {
+    if view
+        .schemaname
+        .as_deref()
+        .is_some_and(|explicit_schema| explicit_schema != "pg_temp" && explicit_schema != schema)
+    {
         let message = "cannot create temporary relation in non-temporary schema";
         return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
     }
@@ -443,16 +447,16 @@ impl AnalyzerCatalog {
         statements: impl IntoIterator<Item = ParsedStatement>,
         path: &[String],
     ) -> Result<()> {
-        let facts = SessionSnapshot { schemas: path.to_vec(), ..SessionSnapshot::default() };
+        let session_snapshot = SessionSnapshot { schemas: path.to_vec(), ..SessionSnapshot::default() };
         let others = self.catalog().next_oid();
         self.catalog_mut().set_next_oid(oids::of_object(id).start);
         for parsed in statements {
-            if self.define_collation(&parsed, id, &facts)?.is_some() {
+            if self.define_collation(&parsed, id, &session_snapshot)?.is_some() {
                 continue;
             }
             self.add_aliases(parsed.text())?;
             let before = Arc::clone(self.catalog());
-            self.run(&parsed, &facts.clone().with_markers(parsed.text()))?;
+            self.run(&parsed, &session_snapshot.clone().with_markers(parsed.text()))?;
             check_confined(id, &before, self.catalog())?;
         }
         // Record the view as its own owner. For each table read through a view, the analyser reports only the view's
@@ -496,25 +500,30 @@ impl AnalyzerCatalog {
 
     /// Runs a CREATE, ALTER or DROP statement against this catalog. A new object gets the id `id`. Fails with the same
     /// errors as PostgreSQL.
-    pub fn define(&mut self, parsed: &ParsedStatement, id: u32, facts: &SessionSnapshot) -> Result<DefinitionOutcome> {
+    pub fn define(
+        &mut self,
+        parsed: &ParsedStatement,
+        id: u32,
+        session_snapshot: &SessionSnapshot,
+    ) -> Result<DefinitionOutcome> {
         if id >= MAX_OBJECTS {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "there are no oids left for another object"));
         }
-        if let Some(outcome) = self.define_collation(parsed, id, facts)? {
+        if let Some(outcome) = self.define_collation(parsed, id, session_snapshot)? {
             return Ok(outcome);
         }
         // The stored text of a statistics object is printed from its expressions, so these must name collations by id.
         if matches!(parsed.node, Node::CreateStatsStmt(_)) && parsed.has_collate {
-            let text = self.with_pinned_collations(parsed.text(), &facts.schemas, self)?;
+            let text = self.with_pinned_collations(parsed.text(), &session_snapshot.schemas, self)?;
             if let Some(pinned) = parse(&text)?.pop().filter(|pinned| pinned.text() != parsed.text()) {
-                return self.define(&pinned, id, facts);
+                return self.define(&pinned, id, session_snapshot);
             }
         }
         crate::compat::version::lenient_definitions::check(&parsed.node)?;
         let before = entries(self.catalog());
         self.catalog_mut().set_next_oid(oids::of_object(id).start);
         let before = self.with_generated(before);
-        let notices = self.run(parsed, facts)?;
+        let notices = self.run(parsed, session_snapshot)?;
         check_results(self.catalog(), id)?;
         let after = self.with_generated(entries(self.catalog()));
         let mut defined = DefinitionOutcome { notices, made: self.object(id), ..DefinitionOutcome::default() };
@@ -527,7 +536,11 @@ impl AnalyzerCatalog {
             }
         }
         if matches!(parsed.node, Node::RuleStmt(_)) {
-            defined.changed.iter().chain([&id]).try_for_each(|rule| self.check_rule_returning(*rule, facts))?;
+            defined
+                .changed
+                .iter()
+                .chain([&id])
+                .try_for_each(|rule| self.check_rule_returning(*rule, session_snapshot))?;
         }
         let objects = defined.changed.clone().into_iter().chain([id]).filter_map(|id| seen(self.catalog(), id));
         let mut schemas = objects.filter_map(|object| self.catalog().schema_by_name(&object.schema));
@@ -541,24 +554,24 @@ impl AnalyzerCatalog {
 
     /// Returns the error that PostgreSQL would raise for CREATE TABLE or ALTER TABLE, with a byte position. Does not modify this
     /// catalog.
-    pub fn mistake_in_table(&self, text: &str, facts: &SessionSnapshot) -> Option<Error> {
+    pub fn mistake_in_table(&self, text: &str, session_snapshot: &SessionSnapshot) -> Option<Error> {
         let mut parsed = parse(text).ok()?.pop()?;
         if let Node::CreateStmt(create) = &mut parsed.node {
             // The analyser catalog does not support temporary tables.
             create.relation.as_mut()?.relpersistence = b'p';
         }
         let mut names = self.clone();
-        facts.schemas.iter().try_for_each(|schema| names.add_schema(schema).map(drop)).ok()?;
-        names.run(&parsed, facts).err()
+        session_snapshot.schemas.iter().try_for_each(|schema| names.add_schema(schema).map(drop)).ok()?;
+        names.run(&parsed, session_snapshot).err()
     }
 
     /// Adds a temporary function whose body is the code of a DO statement. Returns a SELECT that calls the function.
     /// Fails if the code cannot be parsed, with a position in the statement.
-    pub fn add_code(&mut self, parsed: &ParsedStatement, facts: &SessionSnapshot) -> Result<String> {
+    pub fn add_code(&mut self, parsed: &ParsedStatement, session_snapshot: &SessionSnapshot) -> Result<String> {
         use crate::parse::plpgsql::{INLINE_NAME as NAME, inline_code, validate_inline};
         let Node::DoStmt(code) = &parsed.node else { return Err(Error::internal("no DO")) };
         let code = inline_code(code)?;
-        validate_inline(code, parsed.source().0, &Runtime::naming(facts, self))?;
+        validate_inline(code, parsed.source().0, &Runtime::naming(session_snapshot, self))?;
         // Choose a dollar-quote tag that does not occur in the code.
         let tag = (0..).map(|number| format!("$do{number}$")).find(|tag| !code.contains(tag)).unwrap_or_default();
         let text = format!("CREATE FUNCTION public.{NAME}() RETURNS void LANGUAGE plpgsql AS {tag}{code}{tag}");
@@ -594,45 +607,52 @@ impl AnalyzerCatalog {
     }
 
     /// Applies one DDL statement to this catalog, and returns its notices.
-    pub(crate) fn run(&mut self, parsed: &ParsedStatement, facts: &SessionSnapshot) -> Result<Vec<Error>> {
-        if let Some((corrected, edits)) = parsed.corrected(&[], || Runtime::naming(facts, self))? {
-            return self.run(&corrected, facts).map_err(|error| edits.locate(error));
+    pub(crate) fn run(&mut self, parsed: &ParsedStatement, session_snapshot: &SessionSnapshot) -> Result<Vec<Error>> {
+        if let Some((corrected, edits)) = parsed.corrected(&[], || Runtime::naming(session_snapshot, self))? {
+            return self.run(&corrected, session_snapshot).map_err(|error| edits.locate(error));
         }
-        if let Some((written, edits)) = self.with_casts(parsed, &rupg_analyze::Params::default(), facts)? {
-            return self.run(&written, facts).map_err(|error| edits.locate(error));
+        if let Some((written, edits)) = self.with_casts(parsed, &rupg_analyze::Params::default(), session_snapshot)? {
+            return self.run(&written, session_snapshot).map_err(|error| edits.locate(error));
         }
-        if let Some(notices) = self.run_beside_rupg(parsed, facts)? {
+        if let Some(notices) = self.run_beside_rupg(parsed, session_snapshot)? {
             return Ok(notices);
         }
-        if let (Node::CreateFunctionStmt(create), true) = (&parsed.node, facts.check_bodies) {
+        if let (Node::CreateFunctionStmt(create), true) = (&parsed.node, session_snapshot.check_bodies) {
             crate::parse::number_syntax::check_body(create)?;
         }
         let mut changed = Catalog::clone(self.catalog());
-        let runtime = Runtime::naming(facts, self);
+        let runtime = Runtime::naming(session_snapshot, self);
         let detached = parsed.renames().then(|| crate::compat::renames::detach(&mut changed));
         let linked = extensions::linked(&parsed.node);
-        let with_default = self.with_base_default(&parsed.node, facts);
+        let with_default = self.with_base_default(&parsed.node, session_snapshot);
         let node = linked.as_ref().map(|linked| &linked.node).or(with_default.as_ref()).unwrap_or(&parsed.node);
         let mut node = node.clone();
-        let collation = self.take_domain_collation((&mut node, parsed.text()), facts)?;
+        let collation = self.take_domain_collation((&mut node, parsed.text()), session_snapshot)?;
         let node = &node;
         let mut defined = rupg_analyze::define(node, parsed.text(), &runtime, &mut changed, OWNER);
         defined.messages.extend(runtime.warnings.take().into_iter().map(rupg_analyze::Message::Warning));
         drop(runtime);
-        let is_unchecked_function = matches!(node, Node::CreateFunctionStmt(_)) && !facts.check_bodies;
+        let is_unchecked_function = matches!(node, Node::CreateFunctionStmt(_)) && !session_snapshot.check_bodies;
         if defined.result.is_err() && (is_unchecked_function || matches!(node, Node::RuleStmt(_))) {
             let mut writable = self.clone();
             let mut catalog = with_writable_views(self.catalog())?;
-            late_arbiters::assume(&mut catalog, node, parsed.text(), &Runtime::naming(facts, self));
+            late_arbiters::assume(&mut catalog, node, parsed.text(), &Runtime::naming(session_snapshot, self));
             writable.set_catalog(if is_unchecked_function { without_rules(&catalog)? } else { catalog });
             changed = Catalog::clone(self.catalog());
-            defined =
-                rupg_analyze::define(node, parsed.text(), &Runtime::naming(facts, &writable), &mut changed, OWNER);
+            defined = rupg_analyze::define(
+                node,
+                parsed.text(),
+                &Runtime::naming(session_snapshot, &writable),
+                &mut changed,
+                OWNER,
+            );
         }
         // Validating a new function's body can fail wrongly, for example if the function calls itself. So create the
         // function first, and then validate the body again.
-        if let (Node::CreateFunctionStmt(create), Err(_), true) = (&parsed.node, &defined.result, facts.check_bodies) {
-            return self.run_then_check(parsed, create, facts);
+        if let (Node::CreateFunctionStmt(create), Err(_), true) =
+            (&parsed.node, &defined.result, session_snapshot.check_bodies)
+        {
+            return self.run_then_check(parsed, create, session_snapshot);
         }
         defined.result.map_err(pg15::worded)?;
         if matches!(node, Node::CreateRangeStmt(_)) {
@@ -648,7 +668,7 @@ impl AnalyzerCatalog {
         self.set_catalog(changed);
         let made: &AnalyzerCatalog = self;
         if let Some((oid, view)) =
-            crate::compat::views::view_columns::corrected(&parsed.node, || Runtime::naming(facts, made))
+            crate::compat::views::view_columns::corrected(&parsed.node, || Runtime::naming(session_snapshot, made))
         {
             self.catalog_mut().set_view_text(oid, view.text, view.path)?;
         }
@@ -667,13 +687,13 @@ impl AnalyzerCatalog {
         &mut self,
         parsed: &ParsedStatement,
         create: &CreateFunctionStmt,
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> Result<Vec<Error>> {
         let mut made = self.clone();
-        let notices = made.run(parsed, &SessionSnapshot { check_bodies: false, ..facts.clone() })?;
+        let notices = made.run(parsed, &SessionSnapshot { check_bodies: false, ..session_snapshot.clone() })?;
         let mut plain = made.clone();
         plain.set_catalog(without_rules(made.catalog())?);
-        let runtime = Runtime::naming(facts, &plain);
+        let runtime = Runtime::naming(session_snapshot, &plain);
         let mut again = CreateFunctionStmt { replace: true, ..create.clone() };
         let is_made = |function: &&Function| function.body.as_ref().is_some_and(|body| body.text == parsed.text());
         let function = made.catalog().functions().find(is_made).filter(|function| function.lang == oids::SQL);
@@ -705,8 +725,8 @@ mod tests {
     use super::*;
 
     fn define(names: &mut AnalyzerCatalog, id: u32, text: &str) -> DefinitionOutcome {
-        let facts = SessionSnapshot { schemas: vec!["public".into()], ..SessionSnapshot::default() };
-        names.define(&parse(text).unwrap()[0], id, &facts).unwrap()
+        let session_snapshot = SessionSnapshot { schemas: vec!["public".into()], ..SessionSnapshot::default() };
+        names.define(&parse(text).unwrap()[0], id, &session_snapshot).unwrap()
     }
 
     #[test]

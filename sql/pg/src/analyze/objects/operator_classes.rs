@@ -177,9 +177,14 @@ impl AnalyzerCatalog {
     ///
     /// Fails as PostgreSQL does, and with 0A000 for a change of an extension's family, and for a default class that
     /// would define how its type is sorted or compared.
-    pub fn define_operator_class(&mut self, parsed: &ParsedStatement, id: u32, facts: &SessionSnapshot) -> Result<()> {
+    pub fn define_operator_class(
+        &mut self,
+        parsed: &ParsedStatement,
+        id: u32,
+        session_snapshot: &SessionSnapshot,
+    ) -> Result<()> {
         let (before, first) = (self.clone(), oid_of_relation(id));
-        self.run_with_id(parsed, id, facts)?;
+        self.run_with_id(parsed, id, session_snapshot)?;
         if let Node::CreateOpClassStmt(_) = &parsed.node {
             // The class and a family that is created along with it must not share the oids of one object.
             let family = self.catalog().opfamily(first).cloned();
@@ -187,9 +192,9 @@ impl AnalyzerCatalog {
             *self = before.clone();
             if let Some((family, name)) = family.zip(name) {
                 let create = parse(&format!("CREATE OPERATOR FAMILY {name} USING {}", method_name(family.method)))?;
-                create.iter().try_for_each(|create| self.run_with_id(create, id, facts))?;
+                create.iter().try_for_each(|create| self.run_with_id(create, id, session_snapshot))?;
             }
-            self.run_with_id(parsed, id + 1, facts)?;
+            self.run_with_id(parsed, id + 1, session_snapshot)?;
             self.check_default_class(oid_of_relation(id + 1))?;
         }
         let size = |catalog: &Catalog, family: u32| {
@@ -204,7 +209,7 @@ impl AnalyzerCatalog {
         })
     }
 
-    fn run_with_id(&mut self, parsed: &ParsedStatement, id: u32, facts: &SessionSnapshot) -> Result<()> {
+    fn run_with_id(&mut self, parsed: &ParsedStatement, id: u32, session_snapshot: &SessionSnapshot) -> Result<()> {
         let method = match &parsed.node {
             Node::CreateOpClassStmt(create) => create.amname.as_deref(),
             Node::CreateOpFamilyStmt(create) => create.amname.as_deref(),
@@ -215,7 +220,7 @@ impl AnalyzerCatalog {
             return Err(not_yet(&format!("a user-defined operator class or family for access method {method}")));
         }
         self.catalog_mut().set_next_oid(of_object(id).start);
-        match (self.run(parsed, facts), invalid_function_number(&parsed.node)) {
+        match (self.run(parsed, session_snapshot), invalid_function_number(&parsed.node)) {
             (Ok(_), invalid) => invalid.map_or(Ok(()), Err),
             (Err(error), _) if error.state() != SqlState::INVALID_OBJECT_DEFINITION => Err(error),
             (Err(_), Some(invalid)) => Err(invalid),
@@ -339,12 +344,13 @@ impl AnalyzerCatalog {
         &self,
         system_table: u32,
         (method, name): (u32, &[Option<Node>]),
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> Option<u32> {
-        let (catalog, (schema, name), runtime) = (self.catalog(), name_of(name), Runtime::naming(facts, self));
+        let (catalog, (schema, name), runtime) =
+            (self.catalog(), name_of(name), Runtime::naming(session_snapshot, self));
         let path = match &schema {
             Some(schema) => Vec::from_iter(runtime.namespace(schema)),
-            None if facts.schemas.iter().any(|schema| schema == "pg_catalog") => Env::search_path(&runtime),
+            None if session_snapshot.schemas.iter().any(|schema| schema == "pg_catalog") => Env::search_path(&runtime),
             None => [vec![PG_CATALOG], Env::search_path(&runtime)].concat(),
         };
         let is_class = system_table == PG_OPCLASS;
@@ -363,7 +369,7 @@ impl AnalyzerCatalog {
     pub(crate) fn altered_class_or_family(
         &self,
         (kind, name): (ObjectType, &Node),
-        facts: &SessionSnapshot,
+        session_snapshot: &SessionSnapshot,
     ) -> Option<Result<ObjRef>> {
         let (system_table, noun) = match kind {
             ObjectType::OBJECT_OPCLASS => (PG_OPCLASS, "operator class"),
@@ -377,7 +383,7 @@ impl AnalyzerCatalog {
         let Some(known) = known.or_else(|| extensions::access_method(&method)) else {
             return undefined(format!("access method \"{method}\" does not exist"));
         };
-        let Some(oid) = self.find_class_or_family(system_table, (known, name), facts) else {
+        let Some(oid) = self.find_class_or_family(system_table, (known, name), session_snapshot) else {
             let name = words(name).join(".");
             return undefined(format!("{noun} \"{name}\" does not exist for access method \"{method}\""));
         };
@@ -388,10 +394,16 @@ impl AnalyzerCatalog {
     }
 
     /// Runs COMMENT ON OPERATOR CLASS or FAMILY. Returns false for any other statement.
-    pub(crate) fn comment_on_class_or_family(&mut self, node: &Node, facts: &SessionSnapshot) -> Result<bool> {
+    pub(crate) fn comment_on_class_or_family(
+        &mut self,
+        node: &Node,
+        session_snapshot: &SessionSnapshot,
+    ) -> Result<bool> {
         let Node::CommentStmt(comment) = node else { return Ok(false) };
-        let found =
-            comment.object.as_ref().and_then(|name| self.altered_class_or_family((comment.objtype, name), facts));
+        let found = comment
+            .object
+            .as_ref()
+            .and_then(|name| self.altered_class_or_family((comment.objtype, name), session_snapshot));
         let Some(object) = found.transpose()? else { return Ok(false) };
         let text = comment.comment.as_deref().filter(|text| !text.is_empty()).map(str::to_owned);
         self.catalog_mut().set_description(object, text);

@@ -21,12 +21,12 @@ struct Word {
 fn words(text: &str) -> Result<Vec<Word>> {
     let (mut lexer, mut found) = (Lexer::new(text), Vec::new());
     while let Some(token) = Some(lexer.next_token()?).filter(|token| token.kind != 0) {
-        let said = &text[token.start..token.end];
-        let inner = |mark: char| said.strip_prefix(mark).and_then(|rest| rest.strip_suffix(mark));
+        let spelling = &text[token.start..token.end];
+        let inner = |mark: char| spelling.strip_prefix(mark).and_then(|rest| rest.strip_suffix(mark));
         let text = match (inner('"'), inner('\'')) {
             (Some(name), _) => name.replace("\"\"", "\""),
             (_, Some(content)) => content.replace("''", "'"),
-            _ => said.to_ascii_lowercase(),
+            _ => spelling.to_ascii_lowercase(),
         };
         found.push(Word { start: token.start, end: token.end, text, is_string: token.kind == token::SCONST });
     }
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn only_what_means_the_schema_is_renamed() {
         let renamed = |text| with_renamed(text, ("app", "New"), &BTreeSet::from(["app", "f", "s"])).expect("tokens");
-        for (said, now) in [
+        for (original, now) in [
             (
                 "APP.f('app.s') || nextval('app.s' /*pg_object_7*/)",
                 "\"New\".f('app.s') || nextval('\"New\".s' /*pg_object_7*/)",
@@ -124,7 +124,7 @@ mod tests {
             ("ALTER TYPE app.gone SET SCHEMA \"app\"", "ALTER TYPE \"New\".gone SET SCHEMA \"New\""),
             ("CREATE FUNCTION app.f() AS $$ app.f() $$", "CREATE FUNCTION \"New\".f() AS $$ app.f() $$"),
         ] {
-            assert_eq!(renamed(said), now);
+            assert_eq!(renamed(original), now);
         }
     }
 }

@@ -74,8 +74,8 @@ fn check_returning_list(list: &Query, relation: &Relation, runtime: &Runtime<'_>
 
 impl AnalyzerCatalog {
     /// Returns the relation with this possibly qualified name. Fails with 42P01 if there is none.
-    fn rule_holder(&self, name: &[&str], facts: &SessionSnapshot) -> Result<Relation> {
-        let oid = rupg_analyze::relation_by_names(&Runtime::naming(facts, self), name)?;
+    fn rule_holder(&self, name: &[&str], session_snapshot: &SessionSnapshot) -> Result<Relation> {
+        let oid = rupg_analyze::relation_by_names(&Runtime::naming(session_snapshot, self), name)?;
         let message = || format!("relation \"{}\" does not exist", name.join("."));
         let found = oid.and_then(|oid| self.catalog().relation(oid)).cloned();
         found.ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, message()))
@@ -89,10 +89,15 @@ impl AnalyzerCatalog {
     }
 
     /// Runs ALTER RULE or COMMENT ON RULE, and returns true. For CREATE RULE, makes the checks that precede analysis.
-    pub(in crate::analyze) fn run_rule_statement(&mut self, statement: &Node, facts: &SessionSnapshot) -> Result<bool> {
+    pub(in crate::analyze) fn run_rule_statement(
+        &mut self,
+        statement: &Node,
+        session_snapshot: &SessionSnapshot,
+    ) -> Result<bool> {
         match statement {
             Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_RULE => {
-                let relation = self.rule_holder(&rename.relation.as_deref().map(parts).unwrap_or_default(), facts)?;
+                let relation =
+                    self.rule_holder(&rename.relation.as_deref().map(parts).unwrap_or_default(), session_snapshot)?;
                 let (old, new) = (rename.subname.as_deref(), rename.newname.as_deref());
                 self.rename_rule(&relation, old.unwrap_or_default(), new.unwrap_or_default()).map(|()| true)
             }
@@ -100,7 +105,7 @@ impl AnalyzerCatalog {
                 let Some(Node::List(object)) = &comment.object else { return Ok(false) };
                 let mut names = Vec::from_iter(strings(object));
                 let name = names.pop().unwrap_or_default();
-                let relation = self.rule_holder(&names, facts)?;
+                let relation = self.rule_holder(&names, session_snapshot)?;
                 if name == VIEW_RULE && relation.view.is_some() {
                     return Err(not_yet("COMMENT ON the rule _RETURN of a view"));
                 }
@@ -110,7 +115,7 @@ impl AnalyzerCatalog {
                 Ok(true)
             }
             Node::RuleStmt(rule) if rule.event == CmdType::CMD_SELECT => {
-                match self.rule_holder(&rule.relation.as_deref().map(parts).unwrap_or_default(), facts) {
+                match self.rule_holder(&rule.relation.as_deref().map(parts).unwrap_or_default(), session_snapshot) {
                     Ok(table) if table.view.is_none() => {
                         Err(not_yet("converting a table to a view with a rule ON SELECT"))
                     }
@@ -148,14 +153,14 @@ impl AnalyzerCatalog {
     }
 
     /// Compares the RETURNING list of the rule that is object `id` with the columns of its relation. Fails with 42P17.
-    pub(in crate::analyze) fn check_rule_returning(&self, id: u32, facts: &SessionSnapshot) -> Result<()> {
+    pub(in crate::analyze) fn check_rule_returning(&self, id: u32, session_snapshot: &SessionSnapshot) -> Result<()> {
         let Some(rule) = self.catalog().rules().find(|rule| object_of(rule.oid) == Some(id)) else { return Ok(()) };
         let tokens = Tokens::new(&rule.text);
         let mut actions = rule_returning::action_ranges(&tokens, 0).into_iter();
         let Some(at) = actions.position(|action| rule_returning::is_marked(&tokens, action)) else { return Ok(()) };
         let mut names = self.clone();
         names.set_catalog(with_writable_views(self.catalog())?);
-        let runtime = Runtime::naming(facts, &names);
+        let runtime = Runtime::naming(session_snapshot, &names);
         let tree = rupg_analyze::rule_tree(&runtime, rule.oid)?.unwrap_or_default();
         let Some((list, relation)) = tree.actions.get(at).zip(self.catalog().relation(rule.relation)) else {
             return Ok(());

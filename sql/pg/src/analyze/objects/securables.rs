@@ -34,12 +34,12 @@ impl AnalyzerCatalog {
     ///
     /// The rupg library exports no such lookup. So this runs GRANT or OWNER TO on a copy of the catalog, and finds the
     /// row that changed.
-    pub fn find(&self, class: Class, name: &TypedName, facts: &SessionSnapshot) -> Result<u32> {
+    pub fn find(&self, class: Class, name: &TypedName, session_snapshot: &SessionSnapshot) -> Result<u32> {
         if class == Class::Collation {
-            return self.altered_collation(&name.node, facts);
+            return self.altered_collation(&name.node, session_snapshot);
         }
         let lost = || Error::internal("a lookup has marked no object");
-        if let Some(found) = self.find_generated(class, &name.node, facts) {
+        if let Some(found) = self.find_generated(class, &name.node, session_snapshot) {
             return found;
         }
         let text = match class {
@@ -56,7 +56,7 @@ impl AnalyzerCatalog {
             _ => return Err(lost()),
         }
         let mut marked = self.clone();
-        marked.run(&parsed, facts)?;
+        marked.run(&parsed, session_snapshot)?;
         let granted = marked.catalog().object_acls().map(|(object, _)| object.oid).next();
         granted
             .or_else(|| marked.catalog().operators().find(|row| row.owner != OWNER).map(|row| row.oid))

@@ -100,43 +100,53 @@ fn gone() -> Error {
 impl AnalyzerCatalog {
     /// Resolves the name of a configuration or dictionary that is to be changed. Fails with 42704 if there is none, and
     /// with 0A000 for one that is built in or belongs to an extension.
-    pub(crate) fn find_text_search(&self, class: u32, name: Option<&Node>, facts: &SessionSnapshot) -> Result<u32> {
+    pub(crate) fn find_text_search(
+        &self,
+        class: u32,
+        name: Option<&Node>,
+        session_snapshot: &SessionSnapshot,
+    ) -> Result<u32> {
         let Some(Node::List(parts)) = name else { return Err(gone()) };
         let name = match name_of(parts) {
             (Some(schema), name) => qualified(&schema, &name),
             (None, name) => quoted(&name),
         };
         let alias = if class == PG_TS_CONFIG { oid::REGCONFIG } else { oid::REGDICTIONARY };
-        let found = rupg_func::input(alias, &name, -1, &Runtime::naming(facts, self))?.as_oid();
+        let found = rupg_func::input(alias, &name, -1, &Runtime::naming(session_snapshot, self))?.as_oid();
         let own = found.filter(|oid| object_of(*oid).is_some_and(|id| oid_of_relation(id) == *oid));
         own.ok_or_else(|| not_yet("a change of a built-in text search configuration or dictionary"))
     }
 
     /// Runs a text search statement that the rupg library lacks. Returns `false` for a statement that rupg runs.
-    pub(crate) fn run_text_search_statement(&mut self, node: &Node, facts: &SessionSnapshot) -> Result<bool> {
+    pub(crate) fn run_text_search_statement(
+        &mut self,
+        node: &Node,
+        session_snapshot: &SessionSnapshot,
+    ) -> Result<bool> {
         match node {
             Node::RenameStmt(rename) if let Some(class) = class_of(rename.renameType) => {
-                let found = ObjRef::new(class, self.find_text_search(class, rename.object.as_ref(), facts)?);
+                let found = ObjRef::new(class, self.find_text_search(class, rename.object.as_ref(), session_snapshot)?);
                 self.move_text_search(found, None, rename.newname.as_deref())?;
             }
             Node::AlterObjectSchemaStmt(alter) if let Some(class) = class_of(alter.objectType) => {
-                let found = ObjRef::new(class, self.find_text_search(class, alter.object.as_ref(), facts)?);
+                let found = ObjRef::new(class, self.find_text_search(class, alter.object.as_ref(), session_snapshot)?);
                 self.move_text_search(found, alter.newschema.as_deref(), None)?;
             }
             Node::AlterTSDictionaryStmt(alter) => {
-                let found = self.find_text_search(PG_TS_DICT, Some(&Node::List(alter.dictname.clone())), facts)?;
+                let found =
+                    self.find_text_search(PG_TS_DICT, Some(&Node::List(alter.dictname.clone())), session_snapshot)?;
                 self.alter_dictionary(found, &alter.options)?;
             }
             Node::DefineStmt(create) if create.kind == ObjectType::OBJECT_TSDICTIONARY => {
-                return self.create_unaccent_dictionary(create, facts);
+                return self.create_unaccent_dictionary(create, session_snapshot);
             }
             // The rupg library would also let these two statements change the configurations of the languages.
             Node::AlterTSConfigurationStmt(alter) => {
                 let name = Node::List(alter.cfgname.clone());
-                return self.find_text_search(PG_TS_CONFIG, Some(&name), facts).map(|_| false);
+                return self.find_text_search(PG_TS_CONFIG, Some(&name), session_snapshot).map(|_| false);
             }
             Node::CommentStmt(comment) if let Some(class) = class_of(comment.objtype) => {
-                return self.find_text_search(class, comment.object.as_ref(), facts).map(|_| false);
+                return self.find_text_search(class, comment.object.as_ref(), session_snapshot).map(|_| false);
             }
             _ => return Ok(false),
         }
@@ -195,7 +205,7 @@ impl AnalyzerCatalog {
     }
 
     /// Runs CREATE TEXT SEARCH DICTIONARY if its template is `unaccent`. Returns `false` for another template.
-    fn create_unaccent_dictionary(&mut self, create: &DefineStmt, facts: &SessionSnapshot) -> Result<bool> {
+    fn create_unaccent_dictionary(&mut self, create: &DefineStmt, session_snapshot: &SessionSnapshot) -> Result<bool> {
         let (template, given): (Vec<_>, Vec<_>) =
             options(&create.definition).partition(|(name, _)| *name == "template");
         let Some((_, template)) = template.last().filter(|(_, own)| value_of(own).as_deref() == Some("unaccent"))
@@ -207,7 +217,7 @@ impl AnalyzerCatalog {
         let node = Node::DefineStmt(Box::new(DefineStmt { definition, ..create.clone() }));
         let mut catalog = Catalog::clone(self.catalog());
         let object = ObjRef::new(PG_TS_DICT, catalog.next_oid());
-        rupg_analyze::define(&node, "", &Runtime::naming(facts, self), &mut catalog, OWNER).result?;
+        rupg_analyze::define(&node, "", &Runtime::naming(session_snapshot, self), &mut catalog, OWNER).result?;
         let given = Vec::from_iter(given.iter().map(|(name, option)| (*name, value_of(option).unwrap_or_default())));
         let options = Some(unaccent::check_options(&given)?.to_owned());
         let row = catalog.ts_dictionary(object.oid).cloned().ok_or_else(gone)?;

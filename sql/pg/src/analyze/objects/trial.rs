@@ -41,11 +41,15 @@ impl AnalyzerCatalog {
 
 impl Statement {
     /// Analyses a text with one statement, and returns what the rules make of it.
-    pub fn of_trial_text(text: &str, names: &Arc<AnalyzerCatalog>, facts: &SessionSnapshot) -> Result<Vec<Self>> {
+    pub fn of_trial_text(
+        text: &str,
+        names: &Arc<AnalyzerCatalog>,
+        session_snapshot: &SessionSnapshot,
+    ) -> Result<Vec<Self>> {
         let Some(parsed) = parse(text)?.pop() else { return Ok(Vec::new()) };
-        match Statement::by_rules(&parsed, Arc::clone(names), &[], false, facts)? {
+        match Statement::by_rules(&parsed, Arc::clone(names), &[], false, session_snapshot)? {
             Some((statements, ..)) => Ok(statements.into_iter().map(|(statement, _)| statement).collect()),
-            None => Ok(vec![Statement::new(&parsed, Arc::clone(names), &[], false, facts)?]),
+            None => Ok(vec![Statement::new(&parsed, Arc::clone(names), &[], false, session_snapshot)?]),
         }
     }
 
@@ -53,7 +57,8 @@ impl Statement {
     /// and for a body whose meaning depends on the call or that `check_function_bodies` exempts.
     pub fn of_trial_call(id: u32, runtime: &Runtime<'_>) -> Vec<Result<Vec<Self>>> {
         let function = runtime.names().and_then(|names| names.catalog().function(names.oid_of_object(id)?));
-        let function = function.filter(|own| own.lang == SQL && (own.src.is_empty() || runtime.facts.check_bodies));
+        let function =
+            function.filter(|own| own.lang == SQL && (own.src.is_empty() || runtime.session_snapshot.check_bodies));
         let Some(function) = function.filter(|own| !own.argtypes.iter().any(|of| is_polymorphic(*of))) else {
             return Vec::new();
         };
@@ -62,7 +67,8 @@ impl Statement {
             Err(error) => return vec![Err(error)],
         };
         let analyse = |at: usize| {
-            let rewritten = sql_body_rules::rewrite((function.oid, at), &function.argtypes, runtime, runtime.facts);
+            let rewritten =
+                sql_body_rules::rewrite((function.oid, at), &function.argtypes, runtime, runtime.session_snapshot);
             runtime.activate();
             match rewritten? {
                 Some(statements) => Ok(statements.into_iter().map(|(statement, _)| statement).collect()),
@@ -83,9 +89,10 @@ impl Statement {
 /// would give when they are evaluated. `query` selects them. A definition that is only rewritten has no user, and passes.
 pub(in crate::analyze) fn check_expressions(query: &Query, runtime: &Runtime<'_>) -> Result<()> {
     let Some(names) = runtime.names().filter(|_| runtime.authority().is_some()) else { return Ok(()) };
-    let (names, facts) = (Arc::new(names.clone()), SessionSnapshot { user: User::default(), ..runtime.facts.clone() });
+    let (names, session_snapshot) =
+        (Arc::new(names.clone()), SessionSnapshot { user: User::default(), ..runtime.session_snapshot.clone() });
     let outcome = thread_types::restoring(|| {
-        let runtime = Runtime::naming(&facts, &names);
+        let runtime = Runtime::naming(&session_snapshot, &names);
         Statement::settled_on(query.clone(), &names, &runtime, None, &Authorship::User)?.check_functions_exist(&runtime)
     });
     outcome.or_else(|error| if error.state() == SqlState::FEATURE_NOT_SUPPORTED { Err(error) } else { Ok(()) })

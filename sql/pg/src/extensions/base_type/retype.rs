@@ -223,10 +223,12 @@ impl Pass<'_> {
 
     /// Returns true for a literal or parameter without an explicit type, to which the analyser gave `text` by default.
     fn is_untyped(&self, expr: &Expr) -> bool {
-        let is_open = |number: usize, said: &[u32]| said.get(number - 1).is_none_or(|of| matches!(*of, 0 | UNKNOWN));
+        let is_open = |number: usize, types: &[u32]| types.get(number - 1).is_none_or(|of| matches!(*of, 0 | UNKNOWN));
         match expr.kind {
             ExprKind::Const(_) => is_plain(expr.ty),
-            ExprKind::Param(number) => is_plain(expr.ty) && self.declared.is_some_and(|said| is_open(number, said)),
+            ExprKind::Param(number) => {
+                is_plain(expr.ty) && self.declared.is_some_and(|declared_types| is_open(number, declared_types))
+            }
             _ => false,
         }
     }

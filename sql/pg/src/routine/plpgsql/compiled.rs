@@ -115,7 +115,7 @@ impl CompiledFunction {
         trigger: Option<u32>,
     ) -> Result<Rc<Self>> {
         let runtime = frame.runtime();
-        let session = runtime.host().statements().map(|_| runtime.facts.pid);
+        let session = runtime.host().statements().map(|_| runtime.session_snapshot.pid);
         let is_form = |it: &CompiledFunction| {
             (it.form.session, it.form.collation, it.form.trigger, it.gives) == (session, collation, trigger, gives)
                 && it.form.arguments == arguments

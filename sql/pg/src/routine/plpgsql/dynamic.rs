@@ -298,7 +298,7 @@ impl FunctionCall<'_, '_> {
     /// Runs a utility statement of the body.
     pub(super) fn utility(&self, sql: &Sql, purpose: RowConsumer) -> Result<RowSource> {
         let (parsed, values) = with_statement(sql, |text, parsed| {
-            let Some(query) = isolated_query(text, &self.frame.runtime().facts.database)? else {
+            let Some(query) = isolated_query(text, &self.frame.runtime().session_snapshot.database)? else {
                 return Ok((parsed, Vec::new()));
             };
             let analyse = |text: &str, types: &[u32]| Query::analyse(self.frame, &parse_one(text)?, types);

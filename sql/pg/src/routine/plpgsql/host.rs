@@ -55,7 +55,7 @@ impl Host for FunctionCall<'_, '_> {
     fn extra_check(&self, name: &str) -> Option<ExtraCheck> {
         let runtime = self.frame.runtime();
         let now = runtime.host().value_settings();
-        extra_check(name, now.as_ref().map_or(&runtime.facts.extensions, |now| &now.extensions))
+        extra_check(name, now.as_ref().map_or(&runtime.session_snapshot.extensions, |now| &now.extensions))
     }
     fn notify(&self, level: plpgsql::Level, report: Report) -> Result<()> {
         let level = match level {

@@ -75,12 +75,13 @@ impl Query {
         parsed: &ParsedStatement,
         types: &[u32],
     ) -> Result<Vec<(Statement, bool)>> {
-        let (runtime, facts) = (frame.runtime(), frame.facts());
+        let (runtime, session_snapshot) = (frame.runtime(), frame.session_snapshot());
         let names = runtime.shared_names()?;
         let statements = runtime.call_scope().analysing(|| {
-            match Statement::by_rules(parsed, Arc::clone(names), types, false, &facts)? {
+            match Statement::by_rules(parsed, Arc::clone(names), types, false, &session_snapshot)? {
                 Some((products, ..)) => Ok(products),
-                None => Statement::new(parsed, Arc::clone(names), types, false, &facts).map(|only| vec![(only, true)]),
+                None => Statement::new(parsed, Arc::clone(names), types, false, &session_snapshot)
+                    .map(|only| vec![(only, true)]),
             }
         });
         runtime.activate();

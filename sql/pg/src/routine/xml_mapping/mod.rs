@@ -261,8 +261,8 @@ impl XmlMapping<'_, '_> {
         let batch = self.session()?.fetch_cursor(name, CursorMotion::By(count.into()), true)?;
         let (columns, mut values) = (statement.columns(), batch.values.into_iter());
         let rows = Rows::from_iter((0..batch.count).map(|_| values.by_ref().take(columns.len()).collect()));
-        let facts = self.runtime.current_facts();
-        let runtime = Runtime::new(&facts, statement.names(), self.runtime.host());
+        let session_snapshot = self.runtime.current_session_snapshot();
+        let runtime = Runtime::new(&session_snapshot, statement.names(), self.runtime.host());
         self.rows(&runtime, (&columns, &rows), None, Nesting::Outermost(None), out)
     }
 

@@ -103,7 +103,13 @@ impl Session {
     pub(crate) fn facts_in(&self, catalog: Arc<CatalogSnapshot>) -> pg::SessionSnapshot {
         let (schemas, user) = (pg::authority::Authority::schemas(&*catalog), pg::User::of(catalog));
         let (database, pid) = (self.backend.database.name.clone(), self.backend.pid as i32);
-        pg::SessionSnapshot { schemas, user, database, pid, ..values::facts(&self.settings.format, self.now_us()) }
+        pg::SessionSnapshot {
+            schemas,
+            user,
+            database,
+            pid,
+            ..values::session_snapshot(&self.settings.format, self.now_us())
+        }
     }
 
     /// Returns a cached [`Self::facts`], the session state for analysis and evaluation. It is rebuilt only after the

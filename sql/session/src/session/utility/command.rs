@@ -610,7 +610,7 @@ impl Session {
         let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
         let searched = self.searched(&pending.catalog, true);
         Arc::make_mut(&mut pending.catalog).search(searched);
-        pending.facts = Arc::new(self.facts());
+        pending.session_snapshot = Arc::new(self.facts());
         let before = Arc::clone(&pending.catalog);
         statement.authorize(&before)?;
         // Refuse ALTER TABLE up front if the table has deferred constraint checks pending. Otherwise a table rewrite
@@ -706,7 +706,7 @@ impl Session {
         statement: SchemaStatement<'_>,
         transaction: DdlTransaction<'_>,
     ) -> SqlResult<&'static str> {
-        let (gateway, facts) = (Arc::clone(&self.gateway), Arc::clone(&pending.facts));
+        let (gateway, facts) = (Arc::clone(&self.gateway), Arc::clone(&pending.session_snapshot));
         let (tag, notices) = match statement {
             SchemaStatement::Ddl(statement, _) => {
                 let mut earlier = Vec::new();
@@ -727,7 +727,7 @@ impl Session {
                 let evaluator = SessionEvaluator::new(self);
                 let before_scan = |table: u32| evaluator.before_scan(table);
                 let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
-                let place = partition::DdlScope { gateway: &gateway, transaction, facts: &facts };
+                let place = partition::DdlScope { gateway: &gateway, transaction, session_snapshot: &facts };
                 return alter.follow(place, pending, &before).await.map(|()| tag);
             }
             SchemaStatement::Define(sql, tag @ "COMMENT")
@@ -750,7 +750,7 @@ impl Session {
             }
             SchemaStatement::Domain(alter) => {
                 let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
-                let place = partition::DdlScope { gateway: &gateway, transaction, facts: &facts };
+                let place = partition::DdlScope { gateway: &gateway, transaction, session_snapshot: &facts };
                 ("ALTER DOMAIN", Vec::from_iter(domain::alter(place, pending, alter).await?))
             }
         };
@@ -837,7 +837,7 @@ impl Session {
             self.check_unrestricted("create temporary table")?;
             self.has_temporary = true;
         }
-        let (gateway, facts) = (&Arc::clone(&self.gateway), Arc::clone(&pending.facts));
+        let (gateway, facts) = (&Arc::clone(&self.gateway), Arc::clone(&pending.session_snapshot));
         let counters = Arc::clone(&self.transaction.cumulative.counters);
         let evaluator = match statement {
             Ddl::CreateIndex(create) if let Ok(table) = pending.catalog.relation(&create.table) => {
@@ -847,7 +847,7 @@ impl Session {
         };
         let before_scan = |table: u32| evaluator.before_scan(table);
         let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
-        let place = partition::DdlScope { gateway, transaction, facts: &facts };
+        let place = partition::DdlScope { gateway, transaction, session_snapshot: &facts };
         match statement {
             Ddl::CreateTable(create) => Box::pin(partition::create(place, pending, create, earlier)).await,
             Ddl::CreateSequence(create) => sequence::create(gateway, pending, create).await.map(Vec::from_iter),

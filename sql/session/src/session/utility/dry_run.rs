@@ -54,7 +54,7 @@ impl Session {
             emptied.put(Arc::new(TableDescriptor { storage_id: empty, ..TableDescriptor::clone(table) }));
         }
         let mut pending = PendingDdl::new(&emptied);
-        pending.facts = Arc::new(self.facts());
+        pending.session_snapshot = Arc::new(self.facts());
         let earlier = self.notices.len();
         let applied = self.apply_and_settle(&mut pending, statement).await;
         let mut changes = pending.changes.clone();

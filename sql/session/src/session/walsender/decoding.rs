@@ -21,7 +21,7 @@ impl Session {
             spill: self.gateway.spill_space(&self.backend),
         };
         let (format, facts) = (self.settings.format.clone(), Arc::new(self.facts()));
-        let settings = OutputSettings { format, facts, encoding: self.client_encoding() };
+        let settings = OutputSettings { format, session_snapshot: facts, encoding: self.client_encoding() };
         Box::pin(Decoder::new(source, start, options, settings)).await
     }
 }

@@ -1,12 +1,12 @@
 //! Changes of the schema and of settings in the middle of a program.
 
-use super::{Fact, Feature, Generator, RelationKind, Tree};
+use super::{Effect, Feature, Generator, RelationKind, Tree};
 
 impl Generator {
     /// Generates SET TIME ZONE. `scope` is `LOCAL ` or empty.
     pub(super) fn set_time_zone(&self, scope: &str) -> Tree {
         sql!("SET {}TIME ZONE '{}'", scope, self.pick(&["UTC", "Asia/Tokyo", "America/Chicago"]))
-            .with(Fact::ChangesResolution)
+            .with(Effect::ChangesResolution)
     }
 
     /// Generates a SET of the time zone, role or search path, if the program has the matching feature.
@@ -75,9 +75,9 @@ impl Generator {
             10 => vec![sql!("ALTER TABLE {} {}", name, self.several(", ", 2, || self.alter_action()))],
             3 => vec![self.create_index()],
             1 => self.row_type_column(name, &other),
-            1 => vec![sql!("REINDEX TABLE {}", name).with(Fact::Reindexes(table.table))],
+            1 => vec![sql!("REINDEX TABLE {}", name).with(Effect::Reindexes(table.table))],
             2 => vec![
-                sql!("TRUNCATE {}{}", self.scan(&table), self.maybe(60, || " CASCADE")).with(Fact::Rewrites),
+                sql!("TRUNCATE {}{}", self.scan(&table), self.maybe(60, || " CASCADE")).with(Effect::Rewrites),
                 self.initial_rows(name),
             ],
             2 => [("u", &other[..]), ("n", "u"), (&other[..], "n")]
@@ -141,7 +141,7 @@ impl Generator {
             1 => sql!("ALTER {} DROP DEFAULT", column),
             1 => sql!("ALTER {} {} NOT NULL", column, self.pick(&["SET", "DROP"])),
             2 => sql!("ALTER n TYPE {}{}", self.pick(&["int", "smallint"]), self.maybe(60, || sql!(" USING {}", self.integer(""))))
-                .with(Fact::Rewrites),
+                .with(Effect::Rewrites),
             3 => sql!("ADD {}{}", self.check(), self.maybe(25, || " NOT VALID")),
             1 => sql!("DROP CONSTRAINT IF EXISTS valid"),
             1 => sql!("ADD UNIQUE (id, n)"),
@@ -161,7 +161,7 @@ impl Generator {
         );
         let attach = sql!("ALTER TABLE {} ATTACH PARTITION {} {}", &parent, &name, bound);
         vec![
-            sql!("ALTER TABLE {} DETACH PARTITION {}", &parent, &name).with(Fact::Detaches(name.to_string())),
+            sql!("ALTER TABLE {} DETACH PARTITION {}", &parent, &name).with(Effect::Detaches(name.to_string())),
             change,
             attach,
         ]

@@ -1,7 +1,7 @@
 //! Generates random statements that write rows. The target table has the alias `x`. The argument `input` names a WITH
 //! query with the columns `id` and `n`.
 
-use super::{Fact, Feature, Generator, Relation, Tree};
+use super::{Effect, Feature, Generator, Relation, Tree};
 use crate::diff::program::step::{Action, Step};
 
 impl Generator {
@@ -34,10 +34,10 @@ impl Generator {
             5 => {
                 let (rows, row) = self.target_rows("FROM", input);
                 sql!("UPDATE {} x SET {}{}", self.scan(target), self.assignments(row), rows)
-                    .with(Fact::Writes(target.table))
+                    .with(Effect::Writes(target.table))
             },
             2 => sql!("DELETE FROM {} x{}", self.scan(target), self.target_rows("USING", input).0)
-                .with(Fact::Writes(target.table)),
+                .with(Effect::Writes(target.table)),
         )
     }
 
@@ -89,7 +89,7 @@ impl Generator {
             ).or("(id) VALUES (1)"),
         );
         let conflict = if is_upsert { self.on_conflict(target).or("") } else { sql!("") };
-        sql!("INSERT INTO {} AS x {}{}", self.name(target), rows, conflict).with(Fact::Writes(target.table))
+        sql!("INSERT INTO {} AS x {}{}", self.name(target), rows, conflict).with(Effect::Writes(target.table))
     }
 
     fn on_conflict(&self, target: &Relation) -> Tree {
@@ -121,7 +121,7 @@ impl Generator {
         let outputs = sql!("x.id + {} AS {}", self.between(0, 3), self.columns().join(", x."));
         let source = sql!("SELECT {} FROM {} x{}", outputs, self.source(&self.relation()), self.filter());
         sql!("MERGE INTO {} x USING ({}) j ON x.id = j.id {}", self.scan(&target), source, Tree::list(" ", 1, arms))
-            .with(Fact::Writes(target.table))
+            .with(Effect::Writes(target.table))
     }
 
     fn writing_with(&self, returns_rows: bool) -> Tree {
@@ -146,6 +146,6 @@ impl Generator {
             Vec::from_iter((0..self.between(1, 3)).map(|_| Vec::from_iter(columns.iter().map(field)).join(",")));
         let filter = self.maybe(10, || sql!(" WHERE id % 2 = 0"));
         let tree = sql!("COPY {} ({}) FROM STDIN (FORMAT csv){}", self.name(target), columns.join(", "), filter);
-        Step { session, action: Action::Copy(lines.join(";")), tree: tree.with(Fact::Writes(target.table)) }
+        Step { session, action: Action::Copy(lines.join(";")), tree: tree.with(Effect::Writes(target.table)) }
     }
 }

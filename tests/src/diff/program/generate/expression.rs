@@ -1,6 +1,6 @@
 //! Generates random values and conditions. The argument `row` is the prefix for column names: `x.`, `NEW.` or empty.
 
-use super::{Fact, Feature, Generator, Tree};
+use super::{Effect, Feature, Generator, Tree};
 
 impl Generator {
     /// Returns the names of the columns that generated statements may write. Some exist only in programs that test time
@@ -125,8 +125,8 @@ impl Generator {
     pub(super) fn volatile_call(&self, argument: Tree) -> Tree {
         let call = choose!(self;
             6 => sql!("note({})", argument),
-            1 => sql!("next_number()").with(Fact::DrawsNumber),
-            2 => sql!("peek()").with(Fact::Uses("peek".into())),
+            1 => sql!("next_number()").with(Effect::DrawsNumber),
+            2 => sql!("peek()").with(Effect::Uses("peek".into())),
         );
         call.or("1")
     }

@@ -36,7 +36,7 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::{
-    fact::{Fact, TableId},
+    effect::{Effect, TableId},
     step::Step,
 };
 use crate::diff::tree::Tree;

@@ -1,13 +1,13 @@
 //! Generates the random queries of a test program. Their main relation has the alias `x`.
 
-use super::{Fact, Feature, Generator, Relation, RelationKind, Tree};
+use super::{Effect, Feature, Generator, Relation, RelationKind, Tree};
 
 impl Generator {
     /// A relation's name, sometimes qualified with its schema.
     pub(super) fn name(&self, relation: &Relation) -> Tree {
         let schema = self.maybe(self.share(Feature::Namesakes, 8), || "public.");
-        let name = sql!("{}{}", schema, &relation.name).with(Fact::Uses(relation.name.clone()));
-        if relation.kind == RelationKind::Partition { name.with(Fact::NamesPartition) } else { name }
+        let name = sql!("{}{}", schema, &relation.name).with(Effect::Uses(relation.name.clone()));
+        if relation.kind == RelationKind::Partition { name.with(Effect::NamesPartition) } else { name }
     }
 
     /// A relation's name, sometimes with ONLY.
@@ -17,7 +17,7 @@ impl Generator {
     }
 
     pub(super) fn source(&self, relation: &Relation) -> Tree {
-        self.scan(relation).with(Fact::Reads(relation.table))
+        self.scan(relation).with(Effect::Reads(relation.table))
     }
 
     /// Returns whether `id` is unique in the relation.
@@ -44,10 +44,10 @@ impl Generator {
         let policy = choose!(self;
             5 => sql!(""),
             1 => sql!(" NOWAIT").or(""),
-            3 => sql!(" SKIP LOCKED").with(Fact::SkipsLocked(relation.table)).or(""),
+            3 => sql!(" SKIP LOCKED").with(Effect::SkipsLocked(relation.table)).or(""),
         );
         let mode = self.pick(&["UPDATE", "UPDATE", "NO KEY UPDATE", "SHARE", "KEY SHARE"]);
-        sql!(" FOR {} OF x{}", mode, policy).with(Fact::Locks(relation.table))
+        sql!(" FOR {} OF x{}", mode, policy).with(Effect::Locks(relation.table))
     }
 
     /// A select list or RETURNING list.
@@ -99,7 +99,7 @@ impl Generator {
             1 => self.invariant_query(source),
             2 if self.has(Feature::VolatileFunctions) => sql!(
                 "SELECT EXISTS (SELECT FROM {} x WHERE {} > 0)", source, sql!("note(1)").or("1"),
-            ).with(Fact::FirstRowOnly),
+            ).with(Effect::FirstRowOnly),
         )
     }
 

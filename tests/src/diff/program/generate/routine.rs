@@ -1,7 +1,7 @@
 //! Generates the functions and triggers of a test program. They record their calls in the table `log`, so that the
 //! calls on both servers can be compared.
 
-use super::{Fact, Feature, Generator, Relation, RelationKind, Tree};
+use super::{Effect, Feature, Generator, Relation, RelationKind, Tree};
 
 impl Generator {
     /// Generates the end of a CREATE FUNCTION: a randomly chosen language, and a body that returns the expression
@@ -11,7 +11,7 @@ impl Generator {
         choose!(self;
             1 => sql!("LANGUAGE sql AS $$SELECT {}$$", result),
             1 => sql!("RETURN {}", result),
-            1 => sql!("LANGUAGE plpgsql AS $$BEGIN RETURN {}; END$$", result).with(Fact::PlPgSql),
+            1 => sql!("LANGUAGE plpgsql AS $$BEGIN RETURN {}; END$$", result).with(Effect::PlPgSql),
         )
     }
 
@@ -52,11 +52,11 @@ impl Generator {
         let body = self.function_body(self.observation(&self.table()));
         let volatility = self.pick(&[sql!("STABLE"), sql!("VOLATILE")]);
         let function = sql!("CREATE FUNCTION public.peek() RETURNS int {} {}", volatility, body);
-        self.emit(function.with(Fact::Defines("peek".into())));
+        self.emit(function.with(Effect::Defines("peek".into())));
         if self.chance(20) {
             let table = self.table();
             let default = sql!("ALTER TABLE {} ALTER n SET DEFAULT note(2)", &table.name);
-            self.emit(default.with(Fact::AttachesTo(table.table)));
+            self.emit(default.with(Effect::AttachesTo(table.table)));
         }
     }
 
@@ -92,10 +92,10 @@ impl Generator {
         };
         let options = if is_stable { sql!(" STABLE").or("") } else { self.function_options() };
         let body =
-            sql!("BEGIN {} IF TG_OP = 'DELETE' THEN RETURN OLD; END IF; RETURN NEW; END", body).with(Fact::PlPgSql);
+            sql!("BEGIN {} IF TG_OP = 'DELETE' THEN RETURN OLD; END IF; RETURN NEW; END", body).with(Effect::PlPgSql);
         let function =
             sql!("CREATE FUNCTION public.{}() RETURNS trigger{} LANGUAGE plpgsql AS $${}$$", &name, options, body);
-        self.emit(function.with(Fact::Defines(name.clone())));
+        self.emit(function.with(Effect::Defines(name.clone())));
 
         let row = [("DELETE", "NEW."), ("INSERT", "OLD.")].into_iter().find(|(event, _)| !events.contains(event));
         let level = match row {
@@ -109,7 +109,7 @@ impl Generator {
         let events = Tree::list(" OR ", 1, events.into_iter().map(Tree::from));
         let head = sql!("CREATE {}TRIGGER {} {} {} ON {}{}", constraint, &name, timing, events, &target.name, clause);
         let trigger = sql!("{} FOR EACH {} EXECUTE FUNCTION {}()", head, level, &name);
-        self.emit(trigger.with(Fact::AttachesTo(target.table)).with(Fact::Uses(name)));
+        self.emit(trigger.with(Effect::AttachesTo(target.table)).with(Effect::Uses(name)));
     }
 
     /// Generates one statement of a trigger function. The statement never cancels or alters a change made by a foreign
@@ -136,7 +136,7 @@ impl Generator {
             // A trigger writes only to earlier tables, so triggers cannot fire each other endlessly.
             4 if is_row && target.table > 0 =>
                 sql!("UPDATE t{} SET n = n + 1 WHERE id = coalesce(NEW.ref, OLD.ref);", target.table - 1)
-                    .with(Fact::Writes(target.table - 1)),
+                    .with(Effect::Writes(target.table - 1)),
         )
     }
 
@@ -152,11 +152,11 @@ impl Generator {
             choose!(self;
                 1 => sql!("LANGUAGE sql AS $${}$$", statements()),
                 1 => sql!("BEGIN ATOMIC {}; END", statements()),
-                3 => sql!("LANGUAGE plpgsql AS $${}$$", self.block("RETURN result; ")).with(Fact::PlPgSql),
+                3 => sql!("LANGUAGE plpgsql AS $${}$$", self.block("RETURN result; ")).with(Effect::PlPgSql),
             )
         });
         let function = sql!("CREATE FUNCTION public.{}(int) RETURNS int{} {}", &name, self.function_options(), body);
-        self.emit(function.with(Fact::Defines(name.clone())));
+        self.emit(function.with(Effect::Defines(name.clone())));
         self.routines.push(name);
     }
 
@@ -177,7 +177,7 @@ impl Generator {
             1 => sql!("result := {};", self.total()),
             2 => sql!("EXECUTE $q${}$q$ USING {};", self.write(), self.key()),
             2 => {
-                let limit = if self.chance(70) { sql!(" LIMIT 1") } else { sql!("").with(Fact::FirstRowOnly).or(" LIMIT 1") };
+                let limit = if self.chance(70) { sql!(" LIMIT 1") } else { sql!("").with(Effect::FirstRowOnly).or(" LIMIT 1") };
                 sql!("SELECT x.id INTO result {}{}{};", ordered(), limit, self.maybe(locking, || self.locking_clause(&relation)))
             },
             1 => sql!("FOR r IN SELECT x.id, x.n {} LIMIT 3 LOOP INSERT INTO log VALUES ('loop', r); {}; END LOOP;", ordered(), self.write().or("NULL")),
@@ -207,6 +207,6 @@ impl Generator {
             4 => sql!("SELECT {}({})", &name, self.key()),
             1 => sql!("SELECT i, {}(i) FROM generate_series(1, 2) i", &name),
         );
-        call.with(Fact::Uses(name))
+        call.with(Effect::Uses(name))
     }
 }

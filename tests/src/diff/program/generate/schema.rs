@@ -1,6 +1,6 @@
 //! The first part of a program: types, tables with their rows, indexes, views and policies.
 
-use super::{Fact, Feature, Generator, Relation, RelationKind, TABLES_MAX, TableId, Tree};
+use super::{Effect, Feature, Generator, Relation, RelationKind, TABLES_MAX, TableId, Tree};
 
 /// The number of rows in a large table. FlareDB plans differently above 1,000 rows and 1 MiB, and these 1 kB rows
 /// exceed both.
@@ -233,13 +233,13 @@ impl Generator {
         let condition = "x.id = old.id AND x.n = old.n";
         let rule = format!("CREATE RULE write AS ON {event} TO {name} DO INSTEAD {action} WHERE {condition}");
         let view = sql!("CREATE VIEW public.{} AS SELECT x.id, x.n FROM {} x", &name, &base.name);
-        self.emit(view.with(Fact::Defines(name.clone())));
-        self.emit(sql!("{} RETURNING x.id, x.n + 1", &rule).with(Fact::Uses(name.clone())));
+        self.emit(view.with(Effect::Defines(name.clone())));
+        self.emit(sql!("{} RETURNING x.id, x.n + 1", &rule).with(Effect::Uses(name.clone())));
         self.emit(
             sql!("{} WHERE x.id < {} RETURNING x.id, x.n", &write, self.pick(&["2", "5"]))
-                .with(Fact::Uses(name.clone())),
+                .with(Effect::Uses(name.clone())),
         );
-        self.emit(sql!("DROP VIEW {}", &name).with(Fact::Uses(name)));
+        self.emit(sql!("DROP VIEW {}", &name).with(Effect::Uses(name)));
     }
 
     fn create_view(&mut self) {
@@ -250,7 +250,7 @@ impl Generator {
         let check = self.maybe(25, || sql!(" WITH {} CHECK OPTION", self.pick(&["LOCAL", "CASCADED"])));
         let query = sql!("SELECT x.* FROM {} x WHERE {}", self.scan(&base), condition);
         self.emit(
-            sql!("CREATE VIEW public.{}{} AS {}{}", &name, options, query, check).with(Fact::Defines(name.clone())),
+            sql!("CREATE VIEW public.{}{} AS {}{}", &name, options, query, check).with(Effect::Defines(name.clone())),
         );
         self.relations.push(Relation { name, kind: RelationKind::View, ..base });
     }
@@ -268,7 +268,7 @@ impl Generator {
             choose!(self;
             3 => self.predicate(""),
             2 => sql!("current_user = 'alice' OR {}", self.predicate("")),
-            4 if table.table > 0 => sql!("ref IN (SELECT y.id FROM t0 y WHERE {})", self.predicate("y.")).with(Fact::Reads(0)),
+            4 if table.table > 0 => sql!("ref IN (SELECT y.id FROM t0 y WHERE {})", self.predicate("y.")).with(Effect::Reads(0)),
         ).or("true")
         };
         let clauses = choose!(self;
@@ -276,6 +276,7 @@ impl Generator {
             2 => sql!("FOR {} USING ({})", self.pick(&["SELECT", "UPDATE", "DELETE"]), condition()),
             1 => sql!("AS RESTRICTIVE TO bob USING ({})", condition()),
         );
-        sql!("CREATE POLICY policy{} ON {} {}", self.fresh(), &table.name, clauses).with(Fact::AttachesTo(table.table))
+        sql!("CREATE POLICY policy{} ON {} {}", self.fresh(), &table.name, clauses)
+            .with(Effect::AttachesTo(table.table))
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Fact, Feature, Generator, Tree};
+use super::{Effect, Feature, Generator, Tree};
 use crate::diff::program::step::{Action, Isolation, Step};
 
 /// The generator stops adding groups of statements (episodes) once the main part of the program has this many steps.
@@ -97,7 +97,7 @@ impl Generator {
             5 if self.has(Feature::Copy) => vec![self.copy(name, &self.stored_relation())],
             5 if self.has(Feature::Copy) && in_block && is_alone => {
                 let table = self.table();
-                let truncate = sql!("TRUNCATE {} CASCADE", &table.name).with(Fact::Rewrites);
+                let truncate = sql!("TRUNCATE {} CASCADE", &table.name).with(Effect::Rewrites);
                 vec![Step::simple(name, truncate), self.copy(name, &table)]
             },
             2 if self.has(Feature::Routines) => one(sql!("DO $${}$$", self.block(""))),
@@ -106,7 +106,7 @@ impl Generator {
             9 if self.has(Feature::Ddl) && is_alone => all(self.schema_change()),
             2 if self.has(Feature::Ddl) => all(self.schema_change()),
             12 if self.has(Feature::Namesakes) && is_alone =>
-                all(self.namesake().into_iter().map(|tree| tree.with(Fact::ChangesResolution)).collect()),
+                all(self.namesake().into_iter().map(|tree| tree.with(Effect::ChangesResolution)).collect()),
             9 if self.has(Feature::Sequences) => all(Vec::from_iter((0..self.between(1, 2)).map(|_| self.sequence_statement()))),
             2 if self.has(Feature::Locking) && in_block => one(self.explicit_lock()),
             1 if self.has(Feature::ForeignKeys) && in_block =>
@@ -126,7 +126,8 @@ impl Generator {
             steps.extend(self.operation(session, is_alone));
         }
         session.cursors.truncate(cursors);
-        let end = self.pick(&[sql!("ROLLBACK TO"), sql!("ROLLBACK TO"), sql!("RELEASE").with(Fact::ReleasesSavepoint)]);
+        let end =
+            self.pick(&[sql!("ROLLBACK TO"), sql!("ROLLBACK TO"), sql!("RELEASE").with(Effect::ReleasesSavepoint)]);
         steps.push(Step::simple(session.name, sql!("{} {}", end, savepoint)));
         steps
     }
@@ -139,9 +140,9 @@ impl Generator {
             false => vec![
                 Step::simple(
                     session.name,
-                    sql!("PREPARE {} (int) AS {}", &name, tree).with(Fact::Defines(name.clone())),
+                    sql!("PREPARE {} (int) AS {}", &name, tree).with(Effect::Defines(name.clone())),
                 ),
-                Step::simple(session.name, sql!("EXECUTE {} ({})", &name, self.key()).with(Fact::Uses(name))),
+                Step::simple(session.name, sql!("EXECUTE {} ({})", &name, self.key()).with(Effect::Uses(name))),
             ],
         };
         session.executions.extend(steps.last().cloned());
@@ -166,7 +167,7 @@ impl Generator {
             self.total_order(&relation)
         );
         sql!("DECLARE {} SCROLL CURSOR{} FOR {}", &name, self.maybe(20, || " WITH HOLD"), query)
-            .with(Fact::Defines(name))
+            .with(Effect::Defines(name))
     }
 
     /// Generates statements that change one row with WHERE CURRENT OF.
@@ -178,12 +179,12 @@ impl Generator {
             1 => sql!("DELETE FROM {} x", self.name(&relation)),
         );
         vec![
-            sql!("DECLARE {} CURSOR FOR {} FOR UPDATE OF x", &name, query).with(Fact::Defines(name.clone())),
-            sql!("FETCH {}", &name).with(Fact::Uses(name.clone())),
+            sql!("DECLARE {} CURSOR FOR {} FOR UPDATE OF x", &name, query).with(Effect::Defines(name.clone())),
+            sql!("FETCH {}", &name).with(Effect::Uses(name.clone())),
             sql!("{} WHERE CURRENT OF {}", write, &name)
-                .with(Fact::Writes(relation.table))
-                .with(Fact::Uses(name.clone())),
-            sql!("CLOSE {}", &name).with(Fact::Uses(name.clone())),
+                .with(Effect::Writes(relation.table))
+                .with(Effect::Uses(name.clone())),
+            sql!("CLOSE {}", &name).with(Effect::Uses(name.clone())),
         ]
     }
 
@@ -193,12 +194,12 @@ impl Generator {
         let seen = sql!("SELECT y.xmin FROM {} y WHERE y.id = x.id", self.name(&relation));
         let rows = sql!("x.id = {} AND x.xmin IN ({})", self.key(), seen);
         sql!("UPDATE {} x SET {} WHERE {}", self.name(&relation), self.assignments("x."), rows)
-            .with(Fact::Writes(relation.table))
+            .with(Effect::Writes(relation.table))
     }
 
     fn fetch(&self, cursor: &str) -> Tree {
         let direction = self.pick(&["NEXT", "NEXT", "2", "ALL", "ALL", "PRIOR", "FIRST", "LAST"]);
-        sql!("FETCH {} FROM {}", direction, cursor).with(Fact::Uses(cursor.to_owned()))
+        sql!("FETCH {} FROM {}", direction, cursor).with(Effect::Uses(cursor.to_owned()))
     }
 
     /// Generates a statement that uses the sequence. None of these statements can fail halfway. Sequences do not roll

@@ -1,13 +1,13 @@
-//! Facts about the effects of a statement's parts. The generator records them, so that SQL text need not be parsed.
+//! The effects of a statement's parts. The generator records them, so that SQL text need not be parsed.
 
 /// The number of a generated table. The same number stands for the table's partitions, inheritance children and views,
 /// and for later tables with its name.
 pub type TableId = usize;
 
-/// Something that a part of a generated statement does, such as writing a table. The comparison uses these facts to
+/// Something that a part of a generated statement does, such as writing a table. The comparison uses these effects to
 /// recognise unspecified outcomes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fact {
+pub enum Effect {
     /// The statement creates the function, view, cursor or prepared statement with this name.
     Defines(String),
     /// The statement uses the function, view, cursor or prepared statement of this name.
